@@ -64,6 +64,9 @@ pub trait Machine: Send + Sync + 'static {
     /// Whether this replica leads, and nothing should be proposed that adds data. Called from any thread.
     fn set_disk_full(&self, _is_full: bool) {}
 
+    /// The least memory that a follower has left, if this replica leads and any has said. Called from any thread.
+    fn set_followers_memory(&self, _spare_bytes: Option<u64>) {}
+
     /// The group is at this feature level from the next entry on. Called first when the machine starts.
     fn set_level(&self, _level: Level) {}
 

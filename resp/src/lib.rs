@@ -21,5 +21,6 @@ pub use parser::{
     UNAUTHENTICATED_ARGS_MAX, UNAUTHENTICATED_BULK_BYTES_MAX,
 };
 pub use reply::{
-    Protocol, Reply, encode_array_header, encode_map_header, encode_push_header, encode_set_header,
+    Protocol, Reply, Sink, Size, encode_array_header, encode_map_header, encode_push_header,
+    encode_set_header,
 };

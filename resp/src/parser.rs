@@ -206,6 +206,41 @@ impl Parser {
         self.bytes_missing.min(cap)
     }
 
+    /// Whether a request in the form of an array has begun, and is not complete.
+    pub fn is_within_array(&self) -> bool {
+        self.args_missing > 0
+    }
+
+    /// Skips that request as far as it has arrived, instead of parsing it. Returns how many bytes the caller has to
+    /// remove. Call it after [`Parser::consume`], and again for as long as [`Parser::is_within_array`].
+    pub fn skip(&mut self, buffer: &[u8], limits: &Limits) -> Result<usize, ProtocolError> {
+        assert_eq!(self.start, 0, "the earlier requests were consumed");
+        while self.args_missing > 0 {
+            let bytes = match self.bulk_bytes {
+                Some(bytes) => bytes,
+                None => match self.read_bulk_bytes(buffer, limits)? {
+                    Some(bytes) => bytes,
+                    None => break,
+                },
+            };
+            let arrived = buffer.len() - self.position;
+            if arrived < bytes.saturating_add(2) {
+                self.position += arrived.min(bytes);
+                self.bulk_bytes = Some(bytes.saturating_sub(arrived));
+                break;
+            }
+            self.position += bytes + 2;
+            (self.bulk_bytes, self.args_missing) = (None, self.args_missing - 1);
+        }
+        (self.args, self.bytes_missing) = (Vec::new(), 0);
+        Ok(std::mem::take(&mut self.position))
+    }
+
+    /// The arguments of the incomplete request that have arrived.
+    pub fn args_read(&self) -> usize {
+        if self.args_missing > 0 { self.args.len() } else { 0 }
+    }
+
     /// Parses until a non-empty request is complete (its arguments are then in `args`) or the
     /// buffer ends.
     #[inline]

@@ -9,7 +9,7 @@
 
 use std::borrow::Cow;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::double::DoubleText;
 
@@ -38,6 +38,8 @@ pub enum Reply<'a> {
     Integer(i64),
     /// A binary-safe string.
     Bulk(Cow<'a, [u8]>),
+    /// A long string that the reply shares with its key, so that a [`Sink`] need not copy it.
+    Shared(Bytes),
     /// A number as a bulk string: GET's reply for an int-encoded value.
     BulkInteger(i64),
     /// A null value: `$-1` in RESP2, `_` in RESP3.
@@ -73,6 +75,48 @@ pub enum Reply<'a> {
     ByProtocol(Box<[Reply<'a>; 2]>),
 }
 
+/// Takes encoded replies. One for long replies may keep them in pieces.
+pub trait Sink {
+    /// The buffer for the next few bytes. Asked for before each element.
+    fn buffer(&mut self) -> &mut BytesMut;
+
+    /// Appends the bytes of a string, and returns the buffer for what follows.
+    #[inline]
+    fn put_string(&mut self, bytes: &[u8]) -> &mut BytesMut {
+        let out = self.buffer();
+        out.put_slice(bytes);
+        out
+    }
+
+    /// The same for those of [`Reply::Shared`].
+    fn put_shared(&mut self, bytes: &Bytes) -> &mut BytesMut {
+        self.put_string(bytes)
+    }
+}
+
+impl Sink for BytesMut {
+    #[inline]
+    fn buffer(&mut self) -> &mut BytesMut {
+        self
+    }
+}
+
+/// The result of [`Reply::size`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Size {
+    /// What encoding has to copy.
+    pub copied_bytes: usize,
+    /// The strings that it can share.
+    pub shared_bytes: usize,
+}
+
+impl Size {
+    /// Both together.
+    pub fn bytes(self) -> usize {
+        self.copied_bytes + self.shared_bytes
+    }
+}
+
 impl<'a> Reply<'a> {
     /// `+OK`
     pub const OK: Reply<'static> = Reply::Status(Cow::Borrowed("OK"));
@@ -102,15 +146,28 @@ impl<'a> Reply<'a> {
     }
 
     /// Appends the reply's bytes to `out`.
-    #[expect(clippy::too_many_lines, reason = "one arm for each kind of reply")]
     pub fn encode(&self, protocol: Protocol, out: &mut BytesMut) {
+        self.encode_to(protocol, out);
+    }
+
+    /// The same for any sink.
+    #[expect(clippy::too_many_lines, reason = "one arm for each kind of reply")]
+    pub fn encode_to(&self, protocol: Protocol, sink: &mut impl Sink) {
+        let out = sink.buffer();
         match self {
             // The reply of most writes: this shortcut saves a third of its cost.
             Reply::Status(Cow::Borrowed("OK")) => out.put_slice(b"+OK\r\n"),
             Reply::Status(text) => encode_line(b'+', text, out),
             Reply::Error(text) => encode_line(b'-', text, out),
             Reply::Integer(number) => encode_number(b':', *number, out),
-            Reply::Bulk(bytes) => encode_bulk(bytes, out),
+            Reply::Bulk(bytes) => {
+                encode_length(b'$', bytes.len(), out);
+                sink.put_string(bytes).put_slice(b"\r\n");
+            }
+            Reply::Shared(bytes) => {
+                encode_length(b'$', bytes.len(), out);
+                sink.put_shared(bytes).put_slice(b"\r\n");
+            }
             Reply::BulkInteger(number) => {
                 encode_bulk(itoa::Buffer::new().format(*number).as_bytes(), out);
             }
@@ -124,49 +181,49 @@ impl<'a> Reply<'a> {
             }),
             Reply::Array(items) => {
                 encode_array_header(items.len(), protocol, out);
-                encode_all(items, protocol, out);
+                encode_all(items, protocol, sink);
             }
             Reply::Map(pairs) => {
                 encode_map_header(pairs.len(), protocol, out);
-                encode_pairs(pairs, false, protocol, out);
+                encode_pairs(pairs, false, protocol, sink);
             }
             Reply::Set(items) => {
                 encode_set_header(items.len(), protocol, out);
-                encode_all(items, protocol, out);
+                encode_all(items, protocol, sink);
             }
             Reply::FlatPairs(pairs) => match protocol {
                 Protocol::Resp2 => {
                     encode_array_header(pairs.len() * 2, protocol, out);
-                    encode_pairs(pairs, false, protocol, out);
+                    encode_pairs(pairs, false, protocol, sink);
                 }
                 Protocol::Resp3 => {
                     encode_array_header(pairs.len(), protocol, out);
-                    encode_pairs(pairs, true, protocol, out);
+                    encode_pairs(pairs, true, protocol, sink);
                 }
             },
             Reply::PairedMap(pairs) => match protocol {
                 Protocol::Resp2 => {
                     encode_array_header(pairs.len(), protocol, out);
-                    encode_pairs(pairs, true, protocol, out);
+                    encode_pairs(pairs, true, protocol, sink);
                 }
                 Protocol::Resp3 => {
                     encode_map_header(pairs.len(), protocol, out);
-                    encode_pairs(pairs, false, protocol, out);
+                    encode_pairs(pairs, false, protocol, sink);
                 }
             },
             Reply::ValueMap(pairs) => match protocol {
                 Protocol::Resp2 => {
                     encode_array_header(pairs.len(), protocol, out);
-                    pairs.iter().for_each(|(_, value)| value.encode(protocol, out));
+                    pairs.iter().for_each(|(_, value)| value.encode_to(protocol, sink));
                 }
                 Protocol::Resp3 => {
                     encode_map_header(pairs.len(), protocol, out);
-                    encode_pairs(pairs, false, protocol, out);
+                    encode_pairs(pairs, false, protocol, sink);
                 }
             },
             Reply::Push(items) => {
                 encode_push_header(items.len(), protocol, out);
-                encode_all(items, protocol, out);
+                encode_all(items, protocol, sink);
             }
             Reply::Double(value) => encode_double(*value, protocol, out),
             Reply::LongDouble(digits) => encode_long_number(b',', digits, protocol, out),
@@ -181,7 +238,39 @@ impl<'a> Reply<'a> {
                 Protocol::Resp2 => encode_bulk(text.as_bytes(), out),
                 Protocol::Resp3 => encode_verbatim(format, text, out),
             },
-            Reply::ByProtocol(_) => self.of_protocol(protocol).encode(protocol, out),
+            Reply::ByProtocol(_) => self.of_protocol(protocol).encode_to(protocol, sink),
+        }
+    }
+
+    /// About the length of its encoding, and rather too much.
+    #[inline]
+    pub fn size(&self) -> Size {
+        let mut size = Size::default();
+        self.add_size(&mut size);
+        size
+    }
+
+    #[inline]
+    fn add_size(&self, size: &mut Size) {
+        /// A marker, a length or a number, and the ends of two lines.
+        const FRAME_BYTES: usize = 16;
+        size.copied_bytes += FRAME_BYTES;
+        match self {
+            Reply::Bulk(bytes) => size.copied_bytes += bytes.len(),
+            Reply::Shared(bytes) => size.shared_bytes += bytes.len(),
+            Reply::Status(text)
+            | Reply::Error(text)
+            | Reply::LongDouble(text)
+            | Reply::BigNumber(text)
+            | Reply::Verbatim(_, text) => size.copied_bytes += text.len(),
+            Reply::BulkInteger(_) | Reply::Double(_) => size.copied_bytes += FRAME_BYTES,
+            Reply::Integer(_) | Reply::Null | Reply::NullArray | Reply::Boolean(_) => {}
+            Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => add_sizes(items, size),
+            Reply::Map(pairs)
+            | Reply::FlatPairs(pairs)
+            | Reply::PairedMap(pairs)
+            | Reply::ValueMap(pairs) => add_sizes_of_pairs(pairs, size),
+            Reply::ByProtocol(replies) => add_sizes(&replies[1..], size),
         }
     }
 
@@ -192,6 +281,7 @@ impl<'a> Reply<'a> {
             Reply::Error(text) => Reply::Error(Cow::Owned(text.into_owned())),
             Reply::Integer(number) => Reply::Integer(number),
             Reply::Bulk(bytes) => Reply::Bulk(Cow::Owned(bytes.into_owned())),
+            Reply::Shared(bytes) => Reply::Shared(bytes),
             Reply::BulkInteger(number) => Reply::BulkInteger(number),
             Reply::Null => Reply::Null,
             Reply::NullArray => Reply::NullArray,
@@ -211,6 +301,17 @@ impl<'a> Reply<'a> {
                 Reply::ByProtocol(Box::new(replies.map(Reply::into_owned)))
             }
         }
+    }
+}
+
+fn add_sizes(items: &[Reply<'_>], size: &mut Size) {
+    items.iter().for_each(|item| item.add_size(size));
+}
+
+fn add_sizes_of_pairs(pairs: &[(Reply<'_>, Reply<'_>)], size: &mut Size) {
+    for (first, second) in pairs {
+        first.add_size(size);
+        second.add_size(size);
     }
 }
 
@@ -313,20 +414,20 @@ fn encode_pairs(
     pairs: &[(Reply<'_>, Reply<'_>)],
     nested: bool,
     protocol: Protocol,
-    out: &mut BytesMut,
+    sink: &mut impl Sink,
 ) {
     for (first, second) in pairs {
         if nested {
-            encode_array_header(2, protocol, out);
+            encode_array_header(2, protocol, sink.buffer());
         }
-        first.encode(protocol, out);
-        second.encode(protocol, out);
+        first.encode_to(protocol, sink);
+        second.encode_to(protocol, sink);
     }
 }
 
-fn encode_all(items: &[Reply<'_>], protocol: Protocol, out: &mut BytesMut) {
+fn encode_all(items: &[Reply<'_>], protocol: Protocol, sink: &mut impl Sink) {
     for item in items {
-        item.encode(protocol, out);
+        item.encode_to(protocol, sink);
     }
 }
 

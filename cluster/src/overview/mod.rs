@@ -86,6 +86,7 @@ impl SeenNode {
             Ok(status) if !status.ready => status.not_ready.clone(),
             Ok(status) if !status.difference.is_empty() => status.difference.clone(),
             Ok(status) if !status.disk_warning.is_empty() => status.disk_warning.clone(),
+            Ok(status) if !status.memory_warning.is_empty() => status.memory_warning.clone(),
             Ok(_) => "ok".into(),
         }
     }

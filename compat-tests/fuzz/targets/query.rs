@@ -75,7 +75,11 @@ fn index(arguments: &[&[u8]]) -> Option<Index> {
 
 /// Returns whether the input is a valid command or definition.
 pub(crate) fn run(input: &[u8]) -> bool {
-    let _ = (Part::decode(input), Definitions::decode(input), Cursors::default().run(input, 0));
+    let _ = (
+        Part::decode(input),
+        Definitions::decode(input),
+        Cursors::default().run(input, 0, usize::MAX),
+    );
     let args: Vec<&[u8]> = input.split(|byte| *byte == b'\n').collect();
     index(&args).is_some() || search(&args).is_ok()
 }

@@ -290,6 +290,9 @@ fn health(node: &Surveyed, survey: &Survey) -> String {
     if !answer.disk_warning.is_empty() {
         return answer.disk_warning.clone();
     }
+    if !answer.memory_warning.is_empty() {
+        return answer.memory_warning.clone();
+    }
     if !answer.certificate_warning.is_empty() {
         return format!("its certificate {}", answer.certificate_warning);
     }

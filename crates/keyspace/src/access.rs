@@ -21,6 +21,7 @@ use crate::long_string::StoredString;
 use crate::lookups;
 use crate::object::Data;
 use crate::packed::{Packed, Value};
+use crate::room::Taken;
 use crate::script::{Catalog, CurrentScript};
 use crate::slot_data::{data_of, is_live, string_of};
 pub use crate::txn::Txn;
@@ -40,6 +41,9 @@ pub struct View<'a> {
     /// A key or a field was hidden that has expired by `now_ms`, but not by the last entry's time.
     hid_unlogged_expiry: Cell<bool>,
     budget: Budget,
+    pub(crate) taken: Taken<'a>,
+    /// If its slots have only clones of keys: the last entry's time when they were made.
+    pub(crate) cloned_at_ms: Option<u64>,
 }
 
 /// A key that exists.
@@ -66,7 +70,18 @@ impl<'a> View<'a> {
         random: Option<u64>,
     ) -> View<'a> {
         let (random, hid_unlogged_expiry) = (Cell::new(random), Cell::new(false));
-        View { keyspace, locks, now_ms, db: 0, random, hid_unlogged_expiry, budget: Budget::new() }
+        let (budget, taken, cloned_at_ms) = (Budget::new(), Taken::default(), None);
+        View {
+            keyspace,
+            locks,
+            now_ms,
+            db: 0,
+            random,
+            hid_unlogged_expiry,
+            budget,
+            taken,
+            cloned_at_ms,
+        }
     }
 
     /// Selects the database of the next call.
@@ -154,10 +169,15 @@ impl<'a> View<'a> {
         if is_live(packed, self.now_ms) {
             return true;
         }
-        if is_live(packed, self.keyspace.last_now_ms()) {
+        if is_live(packed, self.log_ms()) {
             self.hid_unlogged_expiry.set(true);
         }
         false
+    }
+
+    /// The last entry's time.
+    fn log_ms(&self) -> u64 {
+        self.cloned_at_ms.unwrap_or_else(|| self.keyspace.last_now_ms())
     }
 
     /// Whether every hidden key has also expired by the last entry's time, so that no leader will
@@ -182,7 +202,7 @@ impl<'a> View<'a> {
         // Its reader hides elements that have expired by `now_ms`.
         let expired = |now_ms| data.map_or(0, |data| T::expired_len(data, now_ms));
         let hidden = expired(self.now_ms);
-        if hidden > 0 && hidden != expired(self.keyspace.last_now_ms()) {
+        if hidden > 0 && hidden != expired(self.log_ms()) {
             self.hid_unlogged_expiry.set(true);
         }
         Ok(data)

@@ -163,15 +163,8 @@ impl Database {
         self.timed.load(Ordering::Relaxed)
     }
 
-    /// Bytes of its keys, values and tables.
+    /// Bytes of its keys, values and their tables. Its slots take the same however many keys they have, and do not count.
     pub(crate) fn bytes(&self) -> usize {
-        // Without the counts of keys: a node at its `maxmemory` must not be above it after an upgrade from 0.2.0.
-        const SLOT_BYTES: usize = size_of::<Slot>() + size_of::<u64>();
-        self.slots().map_or(0, |slots| slots.len() * SLOT_BYTES) + self.content_bytes()
-    }
-
-    /// The same without what an empty database takes.
-    pub(crate) fn content_bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 }

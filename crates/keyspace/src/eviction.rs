@@ -259,7 +259,7 @@ mod tests {
             run(&keyspace, START_MS, &format!("hset d:{key} t {}", words.join(",")));
         }
         catch_up(&keyspace);
-        let (index, keys) = (keyspace.index_bytes(), keyspace.database(0).content_bytes());
+        let (index, keys) = (keyspace.index_bytes(), keyspace.database(0).bytes());
         assert!(index > 4 * keys, "{index} bytes of index, {keys} of keys");
         keyspace
     }
@@ -272,7 +272,7 @@ mod tests {
     fn a_victim_counts_with_its_part_of_the_index() {
         let keyspace = indexed();
         let eviction = Eviction { volatile_only: false, order: Order::Random };
-        let tenth = (keyspace.index_bytes() + keyspace.database(0).content_bytes()) / 10;
+        let tenth = (keyspace.index_bytes() + keyspace.database(0).bytes()) / 10;
         let victims = keyspace.victims(eviction, tenth, 1_000, START_MS, 7, &|_| true).len();
         assert!((90..=110).contains(&victims), "{victims} of 1,000 keys go for a tenth");
     }

@@ -29,6 +29,7 @@
 //! | scripts and functions | `script`, on a draft (decision 0011) |
 //! | commands sent twice | `once`; its replies are strings in a hidden database, and move with keys (decision 0023) |
 //! | commands that cost too much | `budget` refuses them (decision 0035); `long_work` recognizes long ones |
+//! | reads that need much memory or time | `room` ends them, so that their caller can find more (decision 0051) |
 //! | setting the time back | `log_time` (decision 0034) |
 //! | keys of several shards | `across` splits commands, and joins their replies |
 //! | imports, PSYNC | `importing` runs each command once (decision 0026); `psync` says what repeats a write |
@@ -91,6 +92,7 @@ mod put_back;
 mod random_sample;
 mod rdb;
 mod replay;
+mod room;
 mod saved_slot;
 mod scan;
 mod scan_options;
@@ -131,13 +133,12 @@ pub use importing::{
     COUNT_KEYS, ImportedCommands, LIST_KEYS, end_import_args, import_notes_args,
     import_transaction_args,
 };
-pub use indexes::{LiveIndex, QuickSearch};
+pub use indexes::{IndexLimit, LATER_SEARCH, LiveIndex, QuickSearch};
 pub use keyspace::{
     Call, Clock, Corrupt, DATABASES_MAX, Keyspace, NoObserver, Observer, UnitId, slot_unit,
 };
 pub use log_time::BEHIND_MS_MAX;
-pub use long_work::LongWork;
-pub use lookups::{Lookups, take_lookups, without_lookups};
+pub use lookups::{Lookups, take_back_hit, take_lookups, without_lookups};
 pub use once::{inner_command, kept_replies_slot, kept_replies_unit};
 pub use pages::take_copied_bytes;
 pub use parts::BadPart;
@@ -150,6 +151,7 @@ pub use rdb::{
     FileFault, RdbChecksum, RdbJoin, RdbReader, RdbTarget, RdbWriter, ReadFault, Record,
 };
 pub use replay::BadRecord;
+pub use room::{Lack, QUICK_BYTES, Room};
 pub use shortage::Shortage;
 pub use slot_ranges::{encode_ranges, encode_slots};
 pub use value::{EMBSTR_BYTES_MAX, Kind, StringValue, Ttl, WrongType};

@@ -9,28 +9,14 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::command::Flags;
 use crate::keyspace::{Call, Keyspace};
+use crate::room::{QUICK_BYTES, VISIT_BYTES};
 use crate::slot::slot_of;
-
-/// Work on less data takes about a millisecond at most.
-const LONG_BYTES_MIN: usize = 256 << 10;
-
-/// What a key counts for a command that may look at all of them.
-const BYTES_PER_KEY: usize = 64;
 
 /// How long to wait for a lock before the host is told.
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 
-/// What may take long.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LongWork {
-    /// A read. Several may run at once, and each takes a processor from what cannot wait.
-    Read,
-    /// A write, of which there is one at a time, or the wait for a lock.
-    Write,
-}
-
 /// Runs the work that it is given, once and on the same thread.
-type Host = Box<dyn Fn(LongWork, &mut dyn FnMut()) + Send + Sync>;
+type Host = Box<dyn Fn(&mut dyn FnMut()) + Send + Sync>;
 
 /// The host's callback. Without one, long work runs like any other.
 #[derive(Default)]
@@ -39,11 +25,11 @@ pub(crate) struct LongWorkHost(OnceLock<Host>);
 impl LongWorkHost {
     /// Runs work on this many bytes.
     #[inline]
-    pub(crate) fn run<T>(&self, kind: LongWork, bytes: usize, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn run<T>(&self, bytes: usize, work: impl FnOnce() -> T) -> T {
         match self.0.get() {
-            Some(host) if bytes >= LONG_BYTES_MIN => {
+            Some(host) if bytes >= QUICK_BYTES => {
                 let (mut work, mut result) = (Some(work), None);
-                host(kind, &mut || result = work.take().map(|work| work()));
+                host(&mut || result = work.take().map(|work| work()));
                 result.expect("the host runs the work")
             }
             _ => work(),
@@ -59,17 +45,14 @@ impl LongWorkHost {
     #[cold]
     fn wait_for<'a, T>(&self, mutex: &'a Mutex<T>) -> MutexGuard<'a, T> {
         let soon = self.0.get().and_then(|_| mutex.try_lock_for(SHORT_WAIT));
-        soon.unwrap_or_else(|| self.run(LongWork::Write, usize::MAX, || mutex.lock()))
+        soon.unwrap_or_else(|| self.run(usize::MAX, || mutex.lock()))
     }
 }
 
 impl Keyspace {
     /// Sets the callback that runs long work. It must run what it is given, once and on the same thread. Only the
     /// first call has an effect.
-    pub fn run_long_work_by(
-        &self,
-        host: impl Fn(LongWork, &mut dyn FnMut()) + Send + Sync + 'static,
-    ) {
+    pub fn run_long_work_by(&self, host: impl Fn(&mut dyn FnMut()) + Send + Sync + 'static) {
         let _ = self.long_work.0.set(Box::new(host));
     }
 
@@ -87,7 +70,7 @@ impl Keyspace {
             return 0;
         }
         if spec.flags.has(Flags::KEYLESS_DATA) {
-            return self.len(call.db).saturating_mul(BYTES_PER_KEY);
+            return self.len(call.db).saturating_mul(VISIT_BYTES);
         }
         if spec.flags.has(Flags::KEPT_REPLIES) && spec.flags.has(Flags::EXPANDS) {
             // It makes a value of the parts that are stored there.
@@ -118,7 +101,7 @@ mod tests {
         static LONG: Cell<usize> = const { Cell::new(0) };
     }
 
-    fn count_long(_: LongWork, work: &mut dyn FnMut()) {
+    fn count_long(work: &mut dyn FnMut()) {
         LONG.set(LONG.get() + 1);
         work();
     }
@@ -156,7 +139,7 @@ mod tests {
             keyspace.read(&calls, 1, &mut |_| {});
             LONG.get() - before
         };
-        for key in 0..LONG_BYTES_MIN / BYTES_PER_KEY {
+        for key in 0..QUICK_BYTES / VISIT_BYTES {
             assert_eq!(keys(), 0);
             write(&keyspace, &[b"set", format!("key:{key}").as_bytes(), b"v"]);
         }
@@ -168,7 +151,7 @@ mod tests {
         static TIMES_TOLD: Mutex<usize> = Mutex::new(0);
         static TOLD: Condvar = Condvar::new();
         let (long_work, mutex) = (LongWorkHost::default(), Mutex::new(()));
-        let _ = long_work.0.set(Box::new(|_, work| {
+        let _ = long_work.0.set(Box::new(|work| {
             *TIMES_TOLD.lock() += 1;
             TOLD.notify_one();
             work();

@@ -28,6 +28,12 @@ pub fn without_lookups<R>(read: impl FnOnce() -> R) -> R {
     result
 }
 
+/// Undoes the count of a read that has found its key, and will run again.
+pub fn take_back_hit() {
+    let before = LOOKUPS.get();
+    LOOKUPS.set(Lookups { hits: before.hits.saturating_sub(1), ..before });
+}
+
 #[inline]
 pub(crate) fn count(found: bool) {
     let Lookups { hits, misses } = LOOKUPS.get();

@@ -61,7 +61,7 @@ impl View<'_> {
                 Some(hash) => return (slot as u64) << 32 | u64::from(hash),
                 None => (slot, from) = (slot + 1, 0),
             }
-            if visited >= count {
+            if visited >= count || self.taken.lack().is_some() {
                 return self.next_slot(within, slot).map_or(0, |slot| (slot as u64) << 32);
             }
         }

@@ -5,11 +5,13 @@ use std::cell::Cell;
 
 use resp::Reply;
 
+use crate::access::View;
 use crate::argument::{Answer, SYNTAX, integer, is, option_value};
 use crate::budget::{Budget, BudgetExceeded};
 use crate::command::{Arg, ArgKind};
 use crate::glob;
 use crate::number::parse_cursor;
+use crate::room::VISIT_BYTES;
 
 /// The default of COUNT, as in Redis.
 const COUNT_DEFAULT: usize = 10;
@@ -115,6 +117,11 @@ impl<'a> ScanOptions<'a> {
             }
         }
         Ok(options)
+    }
+
+    /// COUNT, unless the read has no time for so many, and ends without a reply.
+    pub(crate) fn count_within(&self, view: &View<'_>) -> usize {
+        if view.taken.has_time(self.count.saturating_mul(VISIT_BYTES)) { self.count } else { 1 }
     }
 
     /// Whether to return a key, field or member, according to MATCH.

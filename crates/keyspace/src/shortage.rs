@@ -1,6 +1,6 @@
 //! Why a shard refuses the writes that add data.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use resp::Reply;
 
@@ -9,7 +9,7 @@ use crate::keyspace::Keyspace;
 /// What a shard lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Shortage {
-    /// Its data exceed `maxmemory`.
+    /// Its data exceed `maxmemory`, or the memory of one of its machines.
     #[default]
     Memory,
     /// The disks of a quorum have hardly room for another checkpoint.
@@ -34,15 +34,68 @@ impl Shortage {
     }
 }
 
+/// What the machines of a shard have room for, as far as this replica knows. Apply never looks at it.
+pub(crate) struct MachineRoom {
+    is_disk_full: AtomicBool,
+    /// For this process, and for the one of the followers that has least.
+    spare_bytes: [AtomicUsize; 2],
+    is_memory_full: AtomicBool,
+}
+
+impl Default for MachineRoom {
+    fn default() -> MachineRoom {
+        let spare_bytes = [usize::MAX; 2].map(AtomicUsize::new);
+        MachineRoom { is_disk_full: false.into(), spare_bytes, is_memory_full: false.into() }
+    }
+}
+
+/// A script may take this share of the spare memory for its state, as much for its writes, and at least so much.
+const DRAFT_ONE_IN: usize = 4;
+const DRAFT_BYTES_MIN: usize = 8 << 20;
+
 impl Keyspace {
+    /// Notes the memory that this process has left, and whether its data must not grow.
+    pub fn set_own_memory(&self, spare_bytes: usize, is_full: bool) {
+        self.machine.spare_bytes[0].store(spare_bytes, Ordering::Relaxed);
+        self.machine.is_memory_full.store(is_full, Ordering::Relaxed);
+    }
+
+    /// Notes the least that a follower has left; 0: its data must not grow.
+    pub fn set_followers_memory(&self, spare_bytes: usize) {
+        self.machine.spare_bytes[1].store(spare_bytes, Ordering::Relaxed);
+    }
+
+    /// What was noted for this process.
+    pub fn own_spare_bytes(&self) -> usize {
+        self.machine.spare_bytes[0].load(Ordering::Relaxed)
+    }
+
+    /// The same for the followers.
+    #[inline]
+    pub fn followers_spare_bytes(&self) -> usize {
+        self.machine.spare_bytes[1].load(Ordering::Relaxed)
+    }
+
+    /// Whether this process or a follower's has no room for more data.
+    #[inline]
+    pub fn is_memory_full(&self) -> bool {
+        self.machine.is_memory_full.load(Ordering::Relaxed) || self.followers_spare_bytes() == 0
+    }
+
+    /// The memory for the state of a script, for the writes of a draft, and for one of its reads.
+    pub fn draft_bytes_max(&self) -> usize {
+        let spare_bytes = self.own_spare_bytes().min(self.followers_spare_bytes());
+        (spare_bytes / DRAFT_ONE_IN).max(DRAFT_BYTES_MIN)
+    }
+
     /// Notes whether its shard has [`Shortage::Disk`]. Only those who admit commands ask; apply does not.
     pub fn set_disk_full(&self, is_full: bool) {
-        self.is_disk_full.store(is_full, Ordering::Relaxed);
+        self.machine.is_disk_full.store(is_full, Ordering::Relaxed);
     }
 
     /// What was noted last.
     #[inline]
     pub fn is_disk_full(&self) -> bool {
-        self.is_disk_full.load(Ordering::Relaxed)
+        self.machine.is_disk_full.load(Ordering::Relaxed)
     }
 }

@@ -517,6 +517,13 @@ impl Keyspace {
             data.get(self.hashed(key)).is_some_and(|packed| !is_live(packed, now_ms))
         })
     }
+
+    /// The same for the key, or for any of its fields.
+    pub fn is_partly_over(&self, db: u8, key: &[u8], now_ms: u64) -> bool {
+        let (now_ms, data) = (now_ms.max(self.last_now_ms()), self.lock_slot(db, slot_of(key)));
+        let packed = data.as_ref().and_then(|data| data.get(self.hashed(key)));
+        packed.is_some_and(|it| !is_live(it, now_ms) || crate::expired::expired_len(it, now_ms) > 0)
+    }
 }
 
 /// What to do when the collection to change does not exist.

@@ -27,6 +27,10 @@ pub struct ErrorCounts {
 impl ErrorCounts {
     /// Counts an error by its text.
     pub fn count(&self, text: &str) {
+        // It stands for the reply to a search that its client's node will run.
+        if text.starts_with(keyspace::LATER_SEARCH) {
+            return;
+        }
         self.count_times(text.split([' ', '\r', '\n']).next().unwrap_or_default(), 1);
     }
 

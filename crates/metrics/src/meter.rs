@@ -78,6 +78,15 @@ impl<'m, 'c> Timed<'m, 'c> {
     }
 }
 
+impl Timed<'_, '_> {
+    /// The next call has ended without a reply, and will run again.
+    pub fn take_back(self) {
+        if !self.calls.is_empty() {
+            self.meter.calls = self.meter.calls.saturating_sub(1);
+        }
+    }
+}
+
 impl Meter {
     /// A paused meter.
     pub fn new(metrics: Arc<Metrics>) -> Meter {

@@ -13,6 +13,8 @@ pub struct Stats {
     pub closed_at_input_limit: AtomicU64,
     /// Clients closed at `client-output-buffer-limit`.
     pub closed_at_output_limit: AtomicU64,
+    /// Clients closed at `maxmemory-clients`, or since the process needed their memory.
+    pub evicted_clients: AtomicU64,
     /// Commands run for clients of this node.
     pub commands: AtomicU64,
     /// Reads from client sockets.

@@ -53,6 +53,7 @@ mod leaders;
 mod limits;
 mod links;
 mod local_clients;
+mod long_messages;
 mod meta;
 mod meta_service;
 mod moves;

@@ -9,7 +9,7 @@
 //! answer, since it may be stalled or cut off. The router may still find their outcomes in the log (`in_doubt`).
 //!
 //! A request waits for as long as the other node sends keepalives. Without them, nothing more is
-//! sent to it. They queue behind a large message, so a second, urgent link carries the keepalives of transactions
+//! sent to it. They may queue behind a large message, so a second, urgent link carries the keepalives of transactions
 //! across shards, and an answer there counts too.
 //!
 //! When a path that still works is replaced, a link leaves new requests to its successor, and ends after the answers.
@@ -24,14 +24,15 @@ use base::Supervisor;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::OptionFuture;
+use memory::Memory;
 use parking_lot::Mutex;
 use raft::{Group, Identity, NodeId, PathGuard, Peers, uptime};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
-use tokio_stream::wrappers::ReceiverStream;
 
 use crate::leaders::Leaders;
+use crate::long_messages::{self, ArrivingResponse, Interleaved, Sent};
 use crate::peer_error::PeerError;
 use ::proto::forward::forward_client::ForwardClient;
 use ::proto::forward::{self as proto, ExecuteRequest, ExecuteResponse};
@@ -74,6 +75,7 @@ pub(crate) struct Links {
     leaders: (Leaders, Group),
     /// The runtime for the links; callers are on I/O threads. And their owner.
     runner: (Handle, Supervisor),
+    memory: Arc<Memory>,
     next_id: AtomicU64,
     /// Streams that have ended.
     breaks: Arc<AtomicU64>,
@@ -145,9 +147,10 @@ impl Links {
         peers: Peers,
         leaders: (Leaders, Group),
         runner: (Handle, Supervisor),
+        memory: Arc<Memory>,
     ) -> Links {
         let (next_id, by_node) = (AtomicU64::new(1), Mutex::default());
-        Links { identity, peers, leaders, runner, next_id, breaks: Arc::default(), by_node }
+        Links { identity, peers, leaders, runner, memory, next_id, breaks: Arc::default(), by_node }
     }
 
     /// Runs a task on Raft's runtime, whichever thread calls it.
@@ -251,9 +254,10 @@ impl Links {
         step: Bytes,
         deadline: Instant,
     ) -> Option<Bytes> {
-        let answer =
-            self.ask(to, ExecuteRequest { step, ..self.request(shard, deadline) }, deadline).await;
-        answer.map(|answer| answer.encoded)
+        // The step itself limits its replies.
+        let request =
+            ExecuteRequest { step, room_bytes: u64::MAX, ..self.request(shard, deadline) };
+        self.ask(to, request, deadline).await.map(|answer| answer.encoded)
     }
 
     async fn ask(
@@ -305,6 +309,7 @@ impl Links {
                     peers: self.peers.clone(),
                     leaders: self.leaders.clone(),
                     breaks: self.breaks.clone(),
+                    memory: self.memory.clone(),
                     to,
                     way,
                     was_heard: was_heard.clone(),
@@ -352,6 +357,7 @@ struct Context {
     peers: Peers,
     leaders: (Leaders, Group),
     breaks: Arc<AtomicU64>,
+    memory: Arc<Memory>,
     to: NodeId,
     way: Way,
     was_heard: Arc<AtomicBool>,
@@ -368,6 +374,10 @@ impl Context {
     fn close(&self, link_requests: &mut mpsc::Receiver<LinkRequest>) {
         self.breaks.fetch_add(u64::from(self.way == Way::Main), Ordering::AcqRel);
         link_requests.close();
+    }
+
+    fn takes_parts(&self) -> bool {
+        self.leaders.1.level() >= base::level::HEALTH
     }
 
     /// Whether this link's node leads this node's own shard, and sent a heartbeat recently.
@@ -399,6 +409,8 @@ async fn run(context: Context, mut link_requests: mpsc::Receiver<LinkRequest>) {
 struct InFlight {
     /// By request id.
     link_requests: HashMap<u64, LinkRequest>,
+    /// The parts of their responses.
+    parts: HashMap<u64, ArrivingResponse>,
     /// Request ids of blocking segments, by ticket.
     tickets: HashMap<u64, u64>,
     /// Requests that were given up here, or whose clients disconnected. The other node has not been
@@ -428,27 +440,30 @@ async fn run_stream(
     let mut client = ForwardClient::new(channel.ok_or(PeerError::NoAddress)?)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let (requests, outgoing) = mpsc::channel(REQUESTS_MAX);
-    let opened =
-        client.execute(context.identity.request(context.to, ReceiverStream::new(outgoing)));
+    let (requests, outgoing) = Interleaved::channel(REQUESTS_MAX);
+    let opened = client.execute(context.identity.request(context.to, outgoing));
     let opened =
         tokio::time::timeout(context.peers.timeout(context.to, CONNECT_TIMEOUT), opened).await;
     let opened = opened.map_err(|_| PeerError::NoConnection)?;
     let (_, mut responses, extensions) = opened?.into_parts();
     let mut replaced = pin!(OptionFuture::from(extensions.get().map(PathGuard::replaced)).fuse());
-    let mut takes_requests = true;
+    let (mut takes_requests, mut is_after_part) = (true, false);
     let mut sweep = tokio::time::interval(SWEEP);
     // After this process was stalled, missed ticks would count as silence of the other node.
     sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while takes_requests || in_flight.awaits_execution() {
+        // Parts may arrive without a pause for seconds.
+        let sends_first =
+            is_after_part && takes_requests && !link_requests.is_empty() && requests.capacity() > 0;
         tokio::select! {
             biased;
-            response = responses.message() => match response {
+            response = responses.message(), if !sends_first => match response {
                 Ok(Some(response)) => {
                     if context.way == Way::Urgent {
                         context.was_heard.store(true, Ordering::Relaxed);
                     }
-                    in_flight.answered(response);
+                    is_after_part = response.is_part;
+                    in_flight.answered(response, &context.memory);
                 }
                 Ok(None) => return Ok(()),
                 Err(status) => return Err(status.into()),
@@ -467,7 +482,7 @@ async fn run_stream(
                 match room {
                     Some(room) if may_send => {
                         if let Some(request) = in_flight.register(link_request) {
-                            room.send(request);
+                            room.send(long_messages::request(request, || context.takes_parts()));
                         }
                     }
                     _ => {
@@ -479,7 +494,7 @@ async fn run_stream(
             room = requests.reserve(), if !in_flight.given_up.is_empty() => {
                 let Ok(room) = room else { return Ok(()) };
                 let id = in_flight.given_up.pop().expect("the branch requires one");
-                room.send(end_wait(id, Ending::Gone));
+                room.send(Sent::Short(end_wait(id, Ending::Gone)));
             }
             Some(()) = &mut replaced => context.close(link_requests),
         }
@@ -491,10 +506,10 @@ async fn run_stream(
 /// unresponsive. Cancel-safe: neither is lost. While the stream does not drain, requests wait in
 /// their own bounded queue.
 async fn next_link_request<'a>(
-    requests: &'a mpsc::Sender<ExecuteRequest>,
+    requests: &'a mpsc::Sender<Sent<ExecuteRequest>>,
     link_requests: &mut mpsc::Receiver<LinkRequest>,
     is_unresponsive: bool,
-) -> Option<(Option<mpsc::Permit<'a, ExecuteRequest>>, LinkRequest)> {
+) -> Option<(Option<mpsc::Permit<'a, Sent<ExecuteRequest>>>, LinkRequest)> {
     let room = match is_unresponsive {
         true => requests.try_reserve().ok(),
         false => Some(requests.reserve().await.ok()?),
@@ -551,8 +566,13 @@ impl InFlight {
         Some(request)
     }
 
+    fn take_parts(&mut self, id: u64) -> Option<ArrivingResponse> {
+        if self.parts.is_empty() { None } else { self.parts.remove(&id) }
+    }
+
     fn remove(&mut self, id: u64) -> Option<LinkRequest> {
         let link_request = self.link_requests.remove(&id)?;
+        self.take_parts(id);
         if let LinkRequest::Segment { segment, .. } = &link_request
             && let Some(Blocking { ticket, .. }) = segment.request.blocking()
         {
@@ -581,13 +601,18 @@ impl InFlight {
     }
 
     /// Passes a response to the receiver. Drops it if it comes too late.
-    fn answered(&mut self, response: ExecuteResponse) {
+    fn answered(&mut self, response: ExecuteResponse, memory: &Arc<Memory>) {
         (self.was_heard, self.unresponsive_sweeps, self.is_overdue) = (true, 0, false);
         if response.id == 0 {
             self.sends_keepalives = true;
             return;
+        } else if response.is_part {
+            if self.link_requests.contains_key(&response.id) {
+                self.parts.entry(response.id).or_default().add(&response, memory);
+            }
+            return;
         }
-        let outcome = outcome_of(&response);
+        let (outcome, parts) = (outcome_of(&response), self.take_parts(response.id));
         if outcome == proto::Outcome::Parked {
             return self.blocked(response);
         }
@@ -596,7 +621,7 @@ impl InFlight {
                 if let Some(blocking) = segment.request.blocking() {
                     blocking.ticket.set_blocked(false);
                 }
-                segment.set_response(response);
+                segment.set_response(response, parts.map(|parts| parts.replies), memory);
                 segment.deliver();
             }
             Some(LinkRequest::Question { answer, .. }) => {
@@ -604,7 +629,7 @@ impl InFlight {
                     term: response.term,
                     as_of: response.as_of,
                     since: response.index,
-                    encoded: response.answer,
+                    encoded: parts.map_or(response.answer, |parts| parts.answer.freeze()),
                 };
                 // An error means that the connection is gone. It also sends an unwatch.
                 let _ = answer.send((outcome == proto::Outcome::Done).then_some(done));
@@ -656,8 +681,9 @@ impl InFlight {
         let disconnected =
             self.link_requests.iter_mut().filter_map(|(id, link_request)| match link_request {
                 LinkRequest::Segment { segment, has_disconnected, .. } if !*has_disconnected => {
+                    let only_reads = !segment.request.has_writes();
                     *has_disconnected =
-                        segment.return_to.as_ref().is_some_and(SegmentReceiver::has_hung_up);
+                        segment.return_to.as_ref().is_some_and(|it| it.has_hung_up(only_reads));
                     has_disconnected.then_some(*id)
                 }
                 _ => None,

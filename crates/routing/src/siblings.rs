@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster::admin::proto::StatusResponse;
 use cluster::topology::Topology;
 use raft::NodeId;
-use shard::Shard;
+use shard::{Shard, WriteWindow};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
@@ -26,6 +26,8 @@ pub struct Siblings {
     pub(crate) fetching: Arc<Mutex<()>>,
     /// By shard: their replicas.
     replicas: Arc<parking_lot::Mutex<BTreeMap<u32, Weak<Shard>>>>,
+    /// By shard: for the writes that they forward.
+    windows: Arc<parking_lot::Mutex<BTreeMap<u32, WriteWindow>>>,
     /// By node: its last answer. Locked while one of the routers asks it.
     statuses: Arc<parking_lot::Mutex<BTreeMap<NodeId, LastAnswer>>>,
 }
@@ -79,6 +81,10 @@ impl Siblings {
     /// The latest replica of a shard that any of them has had. It may have stopped.
     pub(crate) fn replica(&self, shard: u32) -> Option<Arc<Shard>> {
         self.replicas.lock().get(&shard)?.upgrade()
+    }
+
+    pub(crate) fn window(&self, shard: u32) -> WriteWindow {
+        self.windows.lock().entry(shard).or_default().clone()
     }
 
     pub(crate) fn has(&self, epoch: u64) -> bool {

@@ -71,7 +71,13 @@ impl Router {
         let any_slots =
             AnySlots::new(settings.clone(), shard.keyspace().clone(), meta.topology.clone());
         Arc::new(Router {
-            links: Links::new(identity, peers.clone(), (leaders.clone(), group), runner),
+            links: Links::new(
+                identity,
+                peers.clone(),
+                (leaders.clone(), group),
+                runner,
+                shard.memory().clone(),
+            ),
             siblings,
             shard,
             node_id,

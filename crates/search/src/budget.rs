@@ -22,12 +22,18 @@ const QUICK_STEPS: u64 = 4_000_000;
 /// Bytes of results, and of the sets from which they are computed.
 const BYTES_MAX: usize = 512 << 20;
 
+/// The steps and the time of a query for which writes wait.
+const BRIEF_STEPS: u64 = 30_000_000;
+const BRIEF_TIME_MAX: Duration = Duration::from_millis(50);
+
 /// The steps and bytes that are left.
-#[derive(Debug)]
 pub struct Budget {
     steps: Cell<u64>,
     bytes: Cell<usize>,
     until: Option<Instant>,
+    /// Its caller has allowed fewer bytes than [`BYTES_MAX`].
+    is_narrowed: bool,
+    is_cancelled: Option<Box<dyn Fn() -> bool>>,
 }
 
 impl Budget {
@@ -36,9 +42,28 @@ impl Budget {
         Budget { until: Some(Instant::now() + TIME_MAX), ..Budget::counted() }
     }
 
+    /// Some tens of milliseconds, for [`Moment::Briefly`](crate::Moment::Briefly).
+    pub fn brief() -> Budget {
+        let until = Some(Instant::now() + BRIEF_TIME_MAX);
+        Budget { steps: Cell::new(BRIEF_STEPS), until, ..Budget::counted() }
+    }
+
+    /// The same budget with at most so many bytes. Beyond them it fails with [`Error::TooLarge`].
+    #[must_use]
+    pub fn within(self, bytes: usize) -> Budget {
+        Budget { bytes: Cell::new(bytes.min(BYTES_MAX)), is_narrowed: bytes < BYTES_MAX, ..self }
+    }
+
+    /// The same budget, which fails with [`Error::Interrupted`] within a millisecond when this says so.
+    #[must_use]
+    pub fn until(self, is_cancelled: impl Fn() -> bool + 'static) -> Budget {
+        Budget { is_cancelled: Some(Box::new(is_cancelled)), ..self }
+    }
+
     /// The same without the clock, for what all replicas have to agree on.
     pub(crate) fn counted() -> Budget {
-        Budget { steps: Cell::new(STEPS_MAX), bytes: Cell::new(BYTES_MAX), until: None }
+        let (steps, bytes) = (Cell::new(STEPS_MAX), Cell::new(BYTES_MAX));
+        Budget { steps, bytes, until: None, is_narrowed: false, is_cancelled: None }
     }
 
     /// A few milliseconds, for a first attempt that is repeated elsewhere if it needs more.
@@ -58,12 +83,19 @@ impl Budget {
     pub fn spend(&self, steps: u64) -> Result<()> {
         let left = self.steps.get().checked_sub(steps).ok_or(Error::TooLong)?;
         let is_due = self.steps.replace(left) / STEPS_PER_LOOK != left / STEPS_PER_LOOK;
-        if is_due && self.is_late() { Err(Error::TooLong) } else { Ok(()) }
+        if is_due { self.look() } else { Ok(()) }
     }
 
     #[cold]
-    fn is_late(&self) -> bool {
-        self.until.is_some_and(|until| Instant::now() > until)
+    fn look(&self) -> Result<()> {
+        if self.is_cancelled.as_ref().is_some_and(|is_cancelled| is_cancelled()) {
+            return Err(Error::Interrupted);
+        }
+        if self.until.is_some_and(|until| Instant::now() > until) {
+            Err(Error::TooLong)
+        } else {
+            Ok(())
+        }
     }
 
     /// The steps that are left.
@@ -73,9 +105,12 @@ impl Budget {
 
     /// Counts bytes that are kept until the query ends, and the steps to make them.
     pub(crate) fn keep(&self, bytes: usize) -> Result<()> {
-        let left = self.bytes.get().checked_sub(bytes).ok_or(
-            "ERR the query needs more than 512 MB: ask for fewer results or fields, or narrow it with a filter",
-        )?;
+        let left = self.bytes.get().checked_sub(bytes).ok_or_else(|| match self.is_narrowed {
+            true => Error::TooLarge,
+            false => {
+                "ERR the query needs more than 512 MB: ask for fewer results or fields, or narrow it with a filter".into()
+            }
+        })?;
         self.bytes.set(left);
         self.spend(bytes as u64 / 4)
     }

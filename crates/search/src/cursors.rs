@@ -20,6 +20,9 @@ use crate::wire::{self, wire_struct};
 const CURSORS_MAX: usize = 1024;
 const BYTES_MAX: usize = 512 << 20;
 
+/// Such a cursor is not refused for the large ones of others.
+const SMALL_BYTES_MAX: usize = 32 << 10;
+
 /// How long the last page is kept for a request that is sent again.
 const LAST_PAGE_MS: u64 = 10_000;
 
@@ -97,13 +100,14 @@ struct Cursor {
 }
 
 impl Cursors {
-    /// Answers an encoded [`CursorRequest`].
-    pub fn run(&mut self, request: &[u8], now_ms: u64) -> Result<Vec<u8>> {
+    /// Answers an encoded [`CursorRequest`]. Several cursors have at most `bytes_max` together.
+    pub fn run(&mut self, request: &[u8], now_ms: u64, bytes_max: usize) -> Result<Vec<u8>> {
         let CursorRequest { id, token, user, new, count, deletes } = wire::decode(request)?;
         self.expire(now_ms);
-        if let Some((rows, idle_ms)) = new {
+        // A request may be sent again.
+        if let Some((rows, idle_ms)) = new.filter(|_| !self.all.contains_key(&id)) {
             let bytes = rows.iter().map(Row::bytes).sum();
-            self.make_room(bytes)?;
+            self.make_room(bytes, bytes_max)?;
             let last = (token, Page::default());
             self.all.insert(
                 id,
@@ -151,10 +155,13 @@ impl Cursors {
         self.all.retain(|_, cursor| now_ms.abs_diff(cursor.used_ms) <= idle_ms(cursor));
     }
 
-    fn make_room(&mut self, bytes: usize) -> Result<()> {
+    fn make_room(&mut self, bytes: usize, bytes_max: usize) -> Result<()> {
         let is_full = |all: &BTreeMap<u64, Cursor>| {
+            let sum = bytes + all.values().map(|cursor| cursor.bytes).sum::<usize>();
+            let is_small = bytes <= SMALL_BYTES_MAX;
             all.len() >= CURSORS_MAX
-                || bytes + all.values().map(|cursor| cursor.bytes).sum::<usize>() > BYTES_MAX
+                || sum > BYTES_MAX
+                || (sum > bytes_max && !all.is_empty() && !is_small)
         };
         if is_full(&self.all) {
             self.all.retain(|_, cursor| !cursor.rows.is_empty());

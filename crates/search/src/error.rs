@@ -12,6 +12,8 @@ pub enum Error {
     Refused(String),
     /// The work exceeds the [`Budget`](crate::Budget).
     TooLong,
+    /// It needs more memory than its caller has allowed, though not more than any query may have.
+    TooLarge,
     /// A slot was replaced while its records were read. Another attempt may succeed.
     Interrupted,
 }
@@ -19,10 +21,21 @@ pub enum Error {
 const INTERRUPTED: &str = "TRYAGAIN the index is changing, or differs between shards: repeat the command, and if \
     that does not help, drop the index and create it again";
 
+const TOO_LONG: &str =
+    "Timeout limit was reached: the query needs too much work, so narrow it with a filter";
+
+/// The error of every search in an index that did not fit, and its last indexing error.
+pub(crate) const INDEX_TOO_LARGE: &str = "OOM the index does not fit into maxmemory or the machine's memory, and is \
+    built when there is room: raise the limit, or delete keys or another index";
+
 impl Error {
     /// The error that another node has replied with.
     pub fn of_text(text: &str) -> Error {
-        if text == INTERRUPTED { Error::Interrupted } else { text.into() }
+        match text {
+            INTERRUPTED => Error::Interrupted,
+            TOO_LONG => Error::TooLong,
+            _ => text.into(),
+        }
     }
 
     /// The error for something of Redis' query engine that is left out.
@@ -57,8 +70,9 @@ impl From<Error> for Reply<'static> {
     fn from(error: Error) -> Reply<'static> {
         match error {
             Error::Refused(text) => Reply::Error(text.into()),
-            Error::TooLong => Reply::error(
-                "Timeout limit was reached: the query needs too much work, so narrow it with a filter",
+            Error::TooLong => Reply::error(TOO_LONG),
+            Error::TooLarge => Reply::error(
+                "OOM the machine has too little memory left for this query: ask for fewer results or fields",
             ),
             Error::Interrupted => Reply::error(INTERRUPTED),
         }

@@ -70,7 +70,7 @@ pub use self::error::{Error, Result};
 pub use self::evaluate::View;
 pub use self::index::{Index, Statistics};
 pub use self::join::{Joined, Later, join};
-pub use self::part::{Part, Round, Wait};
+pub use self::part::{Moment, Part, Round, Wait};
 pub use self::record::{Datum, Record, Store};
 pub use self::request::Request;
 pub use self::schema::{Definition, KeyType};

@@ -20,9 +20,52 @@ pub struct Round {
     pub is_settled: bool,
     /// The counts of all shards, and the digest of the definition that they had.
     pub(crate) counts: Option<(u64, Counts)>,
+    /// Which data it searches.
+    pub moment: Moment,
 }
 
-wire_struct!(Round { is_shared, is_settled, counts });
+/// A transaction keeps writes waiting. So a search in it that takes long only keeps its moment, and runs afterwards.
+/// All but the first need feature level 5.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Moment {
+    /// The present data.
+    #[default]
+    Now,
+    /// The same, but it fails with [`Error::TooLong`](crate::Error::TooLong) after some milliseconds.
+    Briefly,
+    /// Nothing is searched: the present data are kept under this number.
+    Keep(u64),
+    /// The data that were kept.
+    Kept(u64),
+}
+
+impl Wire for Round {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.is_shared.put(out);
+        self.is_settled.put(out);
+        self.counts.put(out);
+        let later: (u64, u64) = match self.moment {
+            Moment::Now => return,
+            Moment::Briefly => (1, 0),
+            Moment::Keep(number) => (2, number),
+            Moment::Kept(number) => (3, number),
+        };
+        later.put(out);
+    }
+
+    fn take(bytes: &mut &[u8]) -> Option<Round> {
+        let (is_shared, is_settled) = (Wire::take(bytes)?, Wire::take(bytes)?);
+        let counts = Wire::take(bytes)?;
+        let moment = match if bytes.is_empty() { (0_u64, 0) } else { Wire::take(bytes)? } {
+            (0, _) => Moment::Now,
+            (1, _) => Moment::Briefly,
+            (2, number) => Moment::Keep(number),
+            (3, number) => Moment::Kept(number),
+            _ => return None,
+        };
+        Some(Round { is_shared, is_settled, counts, moment })
+    }
+}
 
 impl Round {
     /// The first round.

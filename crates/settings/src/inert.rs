@@ -53,10 +53,6 @@ pub const SECTIONS: &[Section] = &[
         ],
     },
     Section {
-        why: "Each client has its own limits, `client-query-buffer-limit` and `client-output-buffer-limit`.",
-        rows: &[text("maxmemory-clients", "0")],
-    },
-    Section {
         why: "The replicated log, which has every acknowledged write, replaces AOF and RDB files.",
         rows: &[
             flag("aof-disable-auto-gc", "no"),

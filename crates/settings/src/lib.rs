@@ -446,6 +446,10 @@ impl Settings {
         match row.kind {
             Kind::Bool => if self.number(row.id) == 1 { "yes" } else { "no" }.into(),
             Kind::Integer { .. } | Kind::Bytes { .. } => self.number(row.id).to_string(),
+            Kind::BytesOrPercent => match self.number(row.id) {
+                bytes @ ..value::PERCENT => bytes.to_string(),
+                percent => format!("{}%", percent - value::PERCENT),
+            },
             Kind::Choice(words) => words[self.number(row.id) as usize].into(),
             Kind::Events => self.events().to_string(),
             Kind::OutputLimits => {
@@ -617,6 +621,22 @@ impl Settings {
     /// Memory limit for data in bytes; 0: no limit.
     pub fn maxmemory_bytes(&self) -> u64 {
         self.number(Id::Maxmemory)
+    }
+
+    /// The limit for the buffers of all clients; 0: none.
+    pub fn maxmemory_clients_bytes(&self) -> u64 {
+        /// As in Redis, so that a mistake does not close every client.
+        const BYTES_MIN: u64 = 128 << 10;
+        let bytes = match self.number(Id::MaxmemoryClients) {
+            bytes @ ..value::PERCENT => bytes,
+            percent => self.maxmemory_bytes() / 100 * (percent - value::PERCENT),
+        };
+        if bytes == 0 { 0 } else { bytes.max(BYTES_MIN) }
+    }
+
+    /// The limit for the whole process; 0: the system's.
+    pub fn memory_limit_bytes(&self) -> usize {
+        usize::try_from(self.number(Id::MemoryLimit)).unwrap_or(usize::MAX)
     }
 
     /// The limit for the replies that ONCE keeps.

@@ -55,6 +55,7 @@ fn values(row: &Row) -> String {
         Kind::Permissions => "an octal number".into(),
         Kind::SavePoints => "pairs of seconds and changes".into(),
         Kind::Percentiles => "numbers from 0 to 100".into(),
+        Kind::BytesOrPercent => "a size, or a percentage of maxmemory".into(),
         Kind::OrNone { .. } => "a number, or -1 for none".into(),
         Kind::Alias(id) => format!("as {}", id.row().name),
     }

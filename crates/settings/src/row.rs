@@ -21,6 +21,8 @@ pub enum Kind {
         /// Largest.
         max: u64,
     },
+    /// A size, or a percentage of `maxmemory` such as `10%`.
+    BytesOrPercent,
     /// One of these words.
     Choice(&'static [&'static str]),
     /// `class hard soft seconds` for one or more of the classes normal, replica and pubsub.

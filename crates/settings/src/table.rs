@@ -23,6 +23,8 @@ pub enum Id {
     NotifyKeyspaceEventsFrom,
     Maxmemory,
     MaxmemoryPolicy,
+    MaxmemoryClients,
+    MemoryLimit,
     OnceMaxmemory,
     Fsync,
     Appendfsync,
@@ -241,6 +243,26 @@ pub const ROWS: &[Row] = &[
                 volatile only those with a time to live; lru evicts the least recently used, lfu \
                 the least frequently used, ttl those that expire soonest. With noeviction, \
                 commands that may add data are refused instead.",
+    },
+    Row {
+        id: Id::MaxmemoryClients,
+        name: "maxmemory-clients",
+        kind: Kind::BytesOrPercent,
+        default: "0",
+        change: Change::Live,
+        scope: Scope::Replicas,
+        about: "Above this sum of the buffers of a process' clients, those with the largest are closed, except after \
+                CLIENT NO-EVICT. 0: clients are only slowed.",
+    },
+    Row {
+        id: Id::MemoryLimit,
+        name: "memory-limit",
+        kind: Kind::Bytes { min: 0, max: i64::MAX as u64 },
+        default: "0",
+        change: Change::AtStart,
+        scope: Scope::Node,
+        about: "The memory that the process stays within. 0: the limit of its control group, or what the machine has \
+                available.",
     },
     Row {
         id: Id::OnceMaxmemory,

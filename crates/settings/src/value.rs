@@ -26,6 +26,9 @@ pub(super) enum Value {
     Zone(String),
 }
 
+/// The bit of a [`Kind::BytesOrPercent`] that marks a percentage.
+pub(super) const PERCENT: u64 = 1 << 63;
+
 /// Most names for masters: each has its own events, which every subscriber gets.
 pub(super) const MASTERS_MAX: usize = 16;
 
@@ -90,6 +93,7 @@ pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, InvalidValue> {
             let number = parse_bytes(text).ok_or_else(|| no_memory_value(text))?;
             within(i128::from(number), min, max)
         }
+        Kind::BytesOrPercent => parse_bytes_or_percent(text),
         Kind::Choice(words) => {
             let text =
                 parse_bool(text).map_or(text.trim(), |is_on| if is_on { "yes" } else { "no" });
@@ -143,6 +147,17 @@ pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, InvalidValue> {
             })
         }
         Kind::Alias(id) => parse(id.row().kind, text),
+    }
+}
+
+fn parse_bytes_or_percent(text: &str) -> Result<Value, InvalidValue> {
+    match text.trim().strip_suffix('%').map(str::parse::<u64>) {
+        Some(Ok(percent @ ..=100)) => Ok(Value::Number(PERCENT | percent)),
+        Some(Ok(_)) => Err("percentage argument must be less or equal to 100".into()),
+        _ => match parse_bytes(text).filter(|bytes| *bytes < PERCENT) {
+            Some(bytes) => Ok(Value::Number(bytes)),
+            None => Err("argument must be a memory or percent value".into()),
+        },
     }
 }
 

@@ -31,6 +31,9 @@ const BYTES_PER_KEY: usize = 10;
 /// Keys deleted by one command, which locks all of their slots. Takes well under a millisecond.
 const KEYS_PER_COMMAND: usize = 1_000;
 
+/// With more room than this on every machine, only `maxmemory` limits what one entry may add.
+const AMPLE_BYTES: usize = 1 << 30;
+
 /// The input of the decision.
 pub(crate) struct Evictor<'a> {
     /// The data.
@@ -118,22 +121,30 @@ pub(crate) fn shortage(settings: &Settings, keyspace: &Keyspace) -> Option<Short
     }
 }
 
-/// Whether a shard's data and another `extra_bytes` exceed `maxmemory`, and nothing may be evicted.
+/// Whether a shard's data and another `extra_bytes` exceed `maxmemory`, and nothing may be evicted. Or one of its
+/// machines is full.
 pub(crate) fn is_full(settings: &Settings, keyspace: &Keyspace, extra_bytes: usize) -> bool {
     let limit = settings.maxmemory_bytes();
-    limit > 0
-        && (keyspace.data_bytes() + extra_bytes) as u64 > limit
-        && !settings.eviction().is_some_and(|eviction| keyspace.can_evict(eviction))
+    let is_beyond_limit = limit > 0
+        && (lasting_bytes(keyspace) + extra_bytes) as u64 > limit
+        && !settings.eviction().is_some_and(|eviction| keyspace.can_evict(eviction));
+    is_beyond_limit || keyspace.is_memory_full()
+}
+
+fn lasting_bytes(keyspace: &Keyspace) -> usize {
+    keyspace.data_bytes().saturating_sub(keyspace.unfinished_index_bytes())
 }
 
 /// How many bytes may be added until the next chance to evict; negative if the data are too large, `None` without a
 /// limit.
 pub(crate) fn room_bytes(settings: &Settings, keyspace: &Keyspace) -> Option<i64> {
-    let limit = i64::try_from(settings.maxmemory_bytes()).ok().filter(|limit| *limit > 0)?;
-    match settings.eviction().is_some_and(|eviction| keyspace.can_evict(eviction)) {
-        true => Some(limit),
-        false => Some(limit - keyspace.data_bytes() as i64),
-    }
+    let of_setting = |limit| match settings.eviction().is_some_and(|it| keyspace.can_evict(it)) {
+        true => limit,
+        false => limit - lasting_bytes(keyspace) as i64,
+    };
+    let limit = i64::try_from(settings.maxmemory_bytes()).ok().filter(|limit| *limit > 0);
+    let of_machines = Some(keyspace.draft_bytes_max()).filter(|bytes| *bytes < AMPLE_BYTES);
+    limit.map(of_setting).into_iter().chain(of_machines.map(|bytes| bytes as i64)).min()
 }
 
 /// The limit of [`Keyspace::growth`] for the next entry.

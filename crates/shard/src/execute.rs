@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::future::{Ready, ready};
 use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::BytesMut;
 use keyspace::across::Reach;
 use keyspace::entry::RequestId;
-use keyspace::{Args, Call, Keyspace, QuickSearch};
+use keyspace::{Args, Call, Keyspace, Lack, QuickSearch, Room};
+use memory::NoRoom;
 use metrics::{Meter, Timed};
 use proto::forward::{Inquiry, KeptReplies, Testimony};
 use raft::ReadError;
@@ -17,22 +18,25 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use transaction::{IN_DOUBT_AFTER, Mode, Scope};
 
-use crate::across::Flaw;
-use crate::long_commands::encode_reply;
+use crate::across::{Flaw, each_key};
 use crate::propose::MOVED_BYTES_MIN;
 use crate::reading::ReadResult;
 use crate::receipts::Expectation;
 use crate::request::{
-    Admission, BlockedNote, Deliveries, Ending, Hangups, Outcome, Receipt, Request, Segment,
-    SegmentReceiver, Ticket, UnknownCause,
+    Admission, BlockedNote, Deliveries, Ending, FREE_ROOM_BYTES, Hangups, Outcome, Receipt,
+    Replies, Request, Segment, SegmentReceiver, Ticket, UnknownCause,
 };
 use crate::shard::Shard;
 use crate::slots::SlotState;
 use crate::watch::{ExecWatch, WatchFlag, WatchedKey};
 use crate::witness;
+use crate::write_window::WriteWindow;
 
 /// How often a script waits for the keys that it has met so far. After that it waits for the whole shard.
 const KEY_CLAIMS_MAX: usize = 3;
+
+/// A read that has waited for this long tries to pass the locks. Most are held for two commits.
+const PASSING_AFTER: Duration = Duration::from_millis(20);
 
 /// A read that a connection answers from this replica, without a request.
 pub struct LocalRead<'a> {
@@ -48,6 +52,19 @@ pub struct LocalRead<'a> {
     pub needs_all_slots: bool,
 }
 
+/// What became of such a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LocalAnswer {
+    /// It has its reply.
+    Done,
+    /// It needs more time or memory, and so a request that [is local](Request::is_local).
+    Long,
+    /// It needs a request for the leader. Its slot moved meanwhile, so it may have missed data. Or a key has just
+    /// expired, and all replicas have to agree on that before a client sees it. Or a transaction across shards has
+    /// locked a key.
+    NotHere,
+}
+
 /// Requests.
 impl Shard {
     /// Executes a request as the leader, once. Returns it with its response; retries are the caller's.
@@ -58,6 +75,9 @@ impl Shard {
             return segment;
         }
         if segment.request.has_writes() {
+            if segment.request.exceeds_room(&self.keyspace, &mut segment.response) {
+                return segment;
+            }
             return self.write(sink, segment).await;
         }
         if self.read_barrier().await.is_err() {
@@ -67,20 +87,21 @@ impl Shard {
         let (glance, mut result) = (self.across.glance(), None);
         if !self.across.blocks(Mode::Read, || segment.request.reach().into()) {
             let read;
-            (segment, read) = self.reader.read(segment, self.now_ms()).await;
+            (segment, read) = self.read(sink, segment).await;
             // A survey may see a part of a transaction that began after it.
             result = Some(read)
                 .filter(|_| !self.across.has_granted_since(glance) || segment.request.is_survey());
         }
         if result.is_none() {
-            (segment, result) = Box::pin(self.read_after_locks(segment)).await;
+            (segment, result) = Box::pin(self.read_after_locks(sink, segment)).await;
         }
         let Some(result) = result else {
             self.give_up_waiting(&mut segment);
             return segment;
         };
         match result {
-            ReadResult::Done => segment.response.outcome = Outcome::Done,
+            ReadResult::Ended(outcome) => segment.response.outcome = outcome,
+            ReadResult::NoRoom => self.refuse_for_memory(&mut segment),
             ReadResult::Moved => segment.response.outcome = Outcome::Moved,
             ReadResult::Unsettled => return self.read_at_new_time(sink, segment).await,
             ReadResult::Malformed(why) => {
@@ -92,10 +113,54 @@ impl Shard {
         segment
     }
 
+    /// Executes a request that [is local](Request::is_local), unless it turns out to need the leader.
+    pub async fn execute_local(
+        &self,
+        sink: &impl ReplySink,
+        mut segment: Box<Segment>,
+    ) -> Box<Segment> {
+        let (glance, mut result) = (self.across.glance(), ReadResult::Moved);
+        if !self.across.blocks(Mode::Read, || segment.request.reach().into()) {
+            (segment, result) = self.read(sink, segment).await;
+        }
+        match result {
+            ReadResult::Ended(outcome)
+                if !self.across.has_granted_since(glance) && !self.is_restoring() =>
+            {
+                segment.response.outcome = outcome;
+            }
+            ReadResult::NoRoom => self.refuse_for_memory(&mut segment),
+            _ => {
+                segment.response.clear_replies();
+                segment.request.is_local = false;
+            }
+        }
+        segment
+    }
+
+    async fn read(
+        &self,
+        sink: &impl ReplySink,
+        segment: Box<Segment>,
+    ) -> (Box<Segment>, ReadResult) {
+        self.reader.read(segment, self.now_ms(), || sink.has_hung_up()).await
+    }
+
+    /// Ends a request that cannot get its memory. The other commands of a pipeline may need less.
+    pub fn refuse_for_memory(&self, segment: &mut Segment) {
+        if segment.request.may_divide && segment.request.records() > 1 {
+            segment.response.clear_replies();
+            (segment.response.outcome, segment.response.wanted_bytes) = (Outcome::TooLong(1), 1);
+        } else {
+            segment.refuse(Outcome::Done, &Reply::error(NoRoom::TEXT), &self.metrics.errors);
+        }
+    }
+
     /// Reads while transactions across shards are kept away from the keys; `None`: they stay locked. A survey would
     /// have to stop all of them, so it only waits for those that may have been answered.
     async fn read_after_locks(
         &self,
+        sink: &impl ReplySink,
         mut segment: Box<Segment>,
     ) -> (Box<Segment>, Option<ReadResult>) {
         segment.response.clear_replies();
@@ -107,16 +172,49 @@ impl Shard {
                     Ok(Ok(()))
                 )
         } else {
-            claim = self
-                .wait_for_keys(&segment.request, Mode::Read, segment.request.reach().into())
-                .await;
+            let mut waiting =
+                std::pin::pin!(self.wait_for_locks(Mode::Read, segment.request.reach().into()));
+            claim = match timeout(self.group.timeout(PASSING_AFTER), &mut waiting).await {
+                Ok(claim) => claim,
+                Err(_) => match self.read_past_sessions(sink, segment).await {
+                    (passed, Some(result)) => return (passed, Some(result)),
+                    (returned, None) => {
+                        segment = returned;
+                        waiting.await
+                    }
+                },
+            };
             claim.is_some()
         };
         if !may_read {
             return (segment, None);
         }
-        let (segment, result) = self.reader.read(segment, self.now_ms()).await;
+        let (segment, result) = self.read(sink, segment).await;
         drop(claim);
+        (segment, Some(result))
+    }
+
+    /// Reads keys that batches have locked, if none of them has ended its commands: the read then comes before all of
+    /// them. `None`: it has to wait after all. So it does for what has expired, which an earlier batch may still see.
+    async fn read_past_sessions(
+        &self,
+        sink: &impl ReplySink,
+        segment: Box<Segment>,
+    ) -> (Box<Segment>, Option<ReadResult>) {
+        let sessions = || self.across.look(|state| state.participant.uncommitted_sessions());
+        let (glance, before, reach) = (self.across.glance(), sessions(), segment.request.reach());
+        if before.is_none() || reach.is_all || reach.has_patterns || self.busy_error().is_some() {
+            return (segment, None);
+        }
+        let (mut segment, result) = self.read(sink, segment).await;
+        let (now_ms, mut has_expired) = (self.now_ms(), false);
+        each_key(segment.request.reads.raw(), &mut |db, key| {
+            has_expired |= self.keyspace.is_partly_over(db, key, now_ms)
+        });
+        if has_expired || sessions() != before || self.across.has_granted_since(glance) {
+            segment.response.clear_replies();
+            return (segment, None);
+        }
         (segment, Some(result))
     }
 
@@ -154,10 +252,23 @@ impl Shard {
     #[inline]
     async fn write_once(&self, sink: &impl ReplySink, mut segment: Box<Segment>) -> Box<Segment> {
         debug_assert!(!segment.response.outcome.may_have_run(), "a write is proposed once");
+        let mut _place = None;
+        if WriteWindow::concerns(&segment.request) {
+            _place = Some(Box::pin(self.window.clone().enter(&segment.request)).await);
+            if segment.request.writes.bytes() > self.follower_entry_bytes_max() {
+                segment.response.outcome = Outcome::NoMemory;
+                return segment;
+            }
+        }
         let (return_to, finished) = sink.promise();
         segment.return_to = Some(return_to);
         sink.submit(self, segment);
         finished.await.unwrap_or_else(lost_segment)
+    }
+
+    /// A follower holds an entry as it has arrived, and again in its data.
+    fn follower_entry_bytes_max(&self) -> usize {
+        (self.keyspace.followers_spare_bytes() / 2).max(MOVED_BYTES_MIN)
     }
 
     /// Runs reads after an entry that gives every replica the leader's time.
@@ -166,6 +277,9 @@ impl Shard {
         sink: &impl ReplySink,
         mut segment: Box<Segment>,
     ) -> Box<Segment> {
+        if segment.request.exceeds_room(&self.keyspace, &mut segment.response) {
+            return segment;
+        }
         segment.request.advance_time();
         let mut segment = self.write(sink, segment).await;
         if segment.response.outcome != Outcome::Done && !segment.request.is_empty() {
@@ -205,41 +319,49 @@ impl Shard {
 
     /// Appends the reply of a read whose slots were served at `admission`, which is then brought up to date. The
     /// caller has checked that this replica may answer.
-    ///
-    /// `false`: there is no reply, and the read needs a request. Its slot moved meanwhile, so it may have missed data.
-    /// Or a key has just expired, and all replicas have to agree on that before a client sees it. Or a
-    /// transaction across shards has locked a key.
     #[inline]
     pub fn read_now(
         &self,
         read: &LocalRead<'_>,
         admission: &mut Admission,
-        out: &mut BytesMut,
+        out: &mut Replies,
         meter: &mut Meter,
-    ) -> bool {
+    ) -> LocalAnswer {
         let glance = self.across.glance();
         if glance.any() && self.is_locked(read.call.args) {
-            return false;
+            return LocalAnswer::NotHere;
         }
         let (before, calls) = (out.len(), std::slice::from_ref(&read.call));
-        let mut timed = Timed::begin(meter, calls);
+        let (mut timed, mut has_room) = (Timed::begin(meter, calls), true);
         let mut put = |reply: Reply<'_>| {
-            encode_reply(&reply, read.protocol, out);
+            let size = reply.size();
+            has_room = size.bytes() <= FREE_ROOM_BYTES
+                || (size.copied_bytes <= keyspace::QUICK_BYTES && !self.memory.is_tight());
+            if !has_room {
+                return keyspace::take_back_hit();
+            }
+            out.put(&reply, read.protocol, &self.memory);
             timed.answered(&reply, out.len() - before);
         };
-        let is_settled = match read.is_untouched {
-            false => self.keyspace.read(calls, read.now_ms, &mut put),
-            true => self.keyspace.read_untouched(&read.call, read.now_ms, &mut put),
+        let mut run = || self.keyspace.read_within(calls, read.now_ms, &Room::QUICK, &mut put);
+        let result: Result<bool, Lack> = match read.is_untouched {
+            false => run(),
+            true => self.keyspace.without_touching(&read.call, read.now_ms, run),
+        };
+        let (Ok(is_settled), true) = (result, has_room) else {
+            timed.take_back();
+            return LocalAnswer::Long;
         };
         let is_settled = is_settled && !self.across.has_granted_since(glance);
         let since = std::mem::replace(admission, self.gate().admission());
         let has_kept_slots = since == *admission
             || (!read.needs_all_slots
                 && self.gate().has_served(read.call.command, read.call.args, since));
-        if !has_kept_slots || !is_settled {
-            out.truncate(before);
+        if has_kept_slots && is_settled {
+            return LocalAnswer::Done;
         }
-        has_kept_slots && is_settled
+        out.truncate(before);
+        LocalAnswer::NotHere
     }
 
     /// Whether [`Shard::search_now`] may answer: this shard has all slots, and no transaction holds a key.

@@ -53,6 +53,7 @@
 //! | several entries in flight | `propose::pipeline` spaces them by the distance of the quorum (decision 0039) |
 //! | whether a quorum answers | `propose::quorum`; `request::hangups` has disconnected clients (decision 0020) |
 //! | expiry and eviction | `upkeep::expiry` and `eviction`, through the log; `apply::pacing` keeps the memory |
+//! | memory | `request::room` limits replies, `write_window` large writes; `upkeep::memory` follows the budget (decision 0051) |
 //! | search | `upkeep::indexes` keeps the indexes current, and their graphs on disk (decision 0049) |
 //! | the time | `clock` (decision 0034) |
 //! | an entry that stops every replica | `apply::skipping` (decision 0035) |
@@ -110,6 +111,7 @@ mod unreadable;
 mod upkeep;
 mod watch;
 mod witness;
+mod write_window;
 
 // The replica.
 pub use self::clock::uptime_ms;
@@ -120,25 +122,28 @@ pub use self::start::{ShardOptions, StartError};
 pub use self::upkeep::clock_check::ClockCheck;
 
 // Requests and responses.
-pub use self::execute::{LocalRead, ReplySink, RequestReplySink, TaskReplySink, lost_segment};
+pub use self::execute::{
+    LocalAnswer, LocalRead, ReplySink, RequestReplySink, TaskReplySink, lost_segment,
+};
 pub use self::receipts::{Expectation, Verdict};
-pub use self::request::BeyondMemory;
 pub use self::request::{
     Admission, BlockedNote, Blocking, DEFAULT_USER, Ending, Hangups, Inbox, MESSAGE_BYTES_MAX,
     Outcome, Part, Receipt, Request, Response, RunAs, ScriptUser, Seen, Segment, SegmentReceiver,
     Ticket, Transaction, UnknownCause, UserName, each_command_of, outcome_of,
 };
+pub use self::request::{BeyondMemory, FREE_ROOM_BYTES, Replies};
 pub use self::watch::{
     ExecWatch, Home, Placement, Shadow, Watch, WatchEpoch, WatchFlag, WatchVerdict, WatchedKey,
 };
 pub use self::witness::UNRELEASED_BYTES_MAX;
+pub use self::write_window::WriteWindow;
 
 // Transactions across shards.
 pub use self::across::{Flaw, StepKind, each_key};
 pub use self::interpreter::Planned;
 pub use self::long_commands::copying;
 pub use self::mirror::Mirror;
-pub use self::participant::{Awaited, BatchInDoubt};
+pub use self::participant::{Awaited, BatchInDoubt, STEP_BYTES_MAX};
 pub use self::propose::Linger;
 pub use self::scripts::{Predict, Ran, Runner, RunnerEvent};
 pub use transaction::BatchId;

@@ -34,7 +34,7 @@ impl Shard {
     }
 
     /// Waits until no batch holds what a command needs, and keeps them out; `None`: that takes too long.
-    async fn wait_for_locks(&self, mode: Mode, scope: Scope) -> Option<Claim> {
+    pub(crate) async fn wait_for_locks(&self, mode: Mode, scope: Scope) -> Option<Claim> {
         let since = Instant::now();
         while since.elapsed() < QUEUEING_MAX {
             let patience = (Patience::Waits, self.lock_wait_max(Patience::Waits));

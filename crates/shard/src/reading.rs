@@ -1,99 +1,223 @@
-//! Runs a segment's reads on the leader, after a read barrier.
+//! Runs a segment's reads on this replica, within the room that their sender has for the replies.
 //!
-//! Reads for other nodes' clients arrive on Raft's thread. Those that may take long get threads of
-//! their own: a leader whose heartbeats wait for a read is deposed, and the next leader gets the
-//! same read. `base::long_work` is not enough, since one task serves all requests of another node.
-//! On a separate I/O thread, and in a simulation, all reads but searches run in place.
+//! Each first gets a moment on its caller's thread, which is enough for nearly all. One that needs more waits for a
+//! thread and for memory, in the lane of its kind: a leader whose heartbeats wait for a read is deposed, and small reads
+//! must not queue behind long ones.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use keyspace::command::Flags;
-use keyspace::{Call, Keyspace};
+use keyspace::{Call, Keyspace, Lack, QUICK_BYTES, Room};
+use memory::{Account, Held, Lane, Memory, NoRoom};
 use metrics::{Meter, Metrics};
 use raft::Unreadable;
-use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Semaphore;
-use tokio::task::JoinHandle;
 
 use crate::interpreter::{self, OnReply, ReadStore};
-use crate::request::{Request, Segment};
+use crate::request::{FREE_ROOM_BYTES, Outcome, Request, Segment};
 use crate::slots::{SlotState, Slots};
 
-/// Long reads at once. More would take the CPUs from Raft all the same.
-const LONG_READS_MAX: usize = 4;
+/// A request with more bytes, or more reads whose time depends on the data, takes too long for its caller's thread.
+const QUICK_REQUEST_BYTES_MAX: usize = 64 << 10;
+const QUICK_READS_MAX: usize = 32;
 
-/// A segment with longer requests counts as long, whatever the commands are. This is about a
-/// thousand GETs, which take less than a millisecond.
-const SHORT_BYTES_MAX: usize = 16 << 10;
+/// What the replies of a request may copy on that thread.
+const QUICK_COPIES_BYTES_MAX: usize = 1 << 20;
+
+/// The memory of the first attempt on another thread, and of that of a search.
+const WORK_BYTES_MIN: usize = 2 << 20;
+const SEARCH_BYTES_MIN: usize = memory::SMALL_BYTES_MAX;
+
+/// How often a long read asks whether its client has left.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs the reads of one replica.
 pub(crate) struct Reader {
     keyspace: Arc<Keyspace>,
     slots: Arc<Slots>,
     metrics: Arc<Metrics>,
-    long_reads: Arc<Semaphore>,
+    memory: Arc<Memory>,
 }
 
 /// What became of a request's reads. Only the first leaves replies.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ReadResult {
-    /// They are answered.
-    Done,
+    /// The request has this outcome: they are answered, or some of them are.
+    Ended(Outcome),
     /// The shard did not own all their slots from the first read to the last.
     Moved,
     /// They found a key that has expired since the last entry (see [`Keyspace::read`]).
     Unsettled,
     /// Another node sent records that are no reads.
     Malformed(Unreadable),
+    /// The process does not have the memory.
+    NoRoom,
 }
 
 impl Reader {
-    pub(crate) fn new(keyspace: Arc<Keyspace>, slots: Arc<Slots>, metrics: Arc<Metrics>) -> Reader {
-        Reader { keyspace, slots, metrics, long_reads: Arc::new(Semaphore::new(LONG_READS_MAX)) }
+    pub(crate) fn new(
+        (keyspace, slots): (Arc<Keyspace>, Arc<Slots>),
+        metrics: Arc<Metrics>,
+        memory: Arc<Memory>,
+    ) -> Reader {
+        Reader { keyspace, slots, metrics, memory }
     }
 
-    /// Runs a segment's reads, on another thread if they may take long.
-    pub(crate) async fn read(
+    /// Runs a segment's reads, on another thread if they take long. They end early once `has_left` says so.
+    pub(crate) async fn read<F: Future<Output = bool>>(
         self: &Arc<Reader>,
         mut segment: Box<Segment>,
         now_ms: u64,
+        has_left: impl Fn() -> F,
     ) -> (Box<Segment>, ReadResult) {
-        let is_shared = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
-        if !(is_shared && may_take_long(&segment.request) || is_search(&segment.request)) {
-            let result = self.read_here(&mut segment, now_ms);
-            return (segment, result);
-        }
-        let reader = self.clone();
-        let permit = self.long_reads.clone().acquire_owned().await.expect("it is never closed");
-        let mut reading = LongRead(tokio::task::spawn_blocking(move || {
-            let result = reader.read_here(&mut segment, now_ms);
-            drop(permit);
-            (segment, result)
-        }));
-        (&mut reading.0).await.expect("the threads never end, and a panic stops the node")
+        let kind = Kind::of(&segment.request);
+        let lack = match kind {
+            Kind::Few => match self.attempt(&mut segment, now_ms, &Room::QUICK) {
+                Ok(result) => return (segment, result),
+                Err(lack) => lack,
+            },
+            Kind::Many | Kind::Search => Lack::Time(segment.request.reads.bytes()),
+        };
+        // Boxed, or every connection's future would have room for it.
+        Box::pin(self.read_long(segment, (now_ms, kind, lack), has_left)).await
     }
 
-    /// Runs a segment's reads on this thread.
-    pub(crate) fn read_here(&self, segment: &mut Segment, now_ms: u64) -> ReadResult {
+    async fn read_long<F: Future<Output = bool>>(
+        self: &Arc<Reader>,
+        mut segment: Box<Segment>,
+        (now_ms, kind, mut lack): (u64, Kind, Lack),
+        has_left: impl Fn() -> F,
+    ) -> (Box<Segment>, ReadResult) {
+        let abandonment = Abandonment::default();
+        let mut left = std::pin::pin!(async {
+            while !has_left().await {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+            abandonment.0.store(true, Ordering::Relaxed);
+        });
+        // A search first gets a few milliseconds in the lane for brief work.
+        let mut room = Room {
+            bytes: if kind == Kind::Search { SEARCH_BYTES_MIN } else { WORK_BYTES_MIN },
+            is_quick: kind == Kind::Search,
+            is_abandoned: Some(abandonment.0.clone()),
+        };
+        let mut is_first = true;
+        loop {
+            let had_bytes = if is_first { 0 } else { room.bytes };
+            if lack.bytes() > room.bytes {
+                room.bytes = lack.bytes().min(self.memory.obtainable_bytes());
+                if room.bytes <= had_bytes {
+                    return (segment, ReadResult::NoRoom);
+                }
+            }
+            room.is_quick &= std::mem::take(&mut is_first);
+            let lane = match lack {
+                _ if kind == Kind::Search && !room.is_quick => Lane::Search,
+                Lack::Time(bytes) | Lack::Work(bytes) | Lack::Reply(bytes) => {
+                    Lane::for_bytes(bytes)
+                }
+            };
+            let (turn, held) = tokio::select! {
+                biased;
+                found = self.turn_and_room(lane, room.bytes) => found,
+                () = &mut left => return (segment, ReadResult::Ended(Outcome::NotLeader)),
+            };
+            let Ok(mut held) = held else { return (segment, ReadResult::NoRoom) };
+            let (reader, its_room) = (self.clone(), room.clone());
+            let mut running = std::pin::pin!(turn.run(move || {
+                let result = reader.attempt(&mut segment, now_ms, &its_room);
+                held.resize(held.bytes().min(segment.response.out.len()));
+                segment.response.held = Some(held);
+                (segment, result)
+            }));
+            let result;
+            (segment, result) = tokio::select! {
+                biased;
+                ran = &mut running => ran,
+                () = &mut left => {
+                    let (mut segment, _) = running.await;
+                    segment.response.clear_replies();
+                    return (segment, ReadResult::Ended(Outcome::NotLeader));
+                }
+            };
+            match result {
+                Ok(result) => return (segment, result),
+                Err(next) => (lack, segment.response.held) = (next, None),
+            }
+        }
+    }
+
+    /// The thread first: those who wait for one hold no memory, which other lanes could use.
+    async fn turn_and_room(
+        &self,
+        lane: Lane,
+        bytes: usize,
+    ) -> (memory::Turn, Result<Held, NoRoom>) {
+        let turn = self.memory.turn(lane).await;
+        (turn, self.memory.reserve(Account::Work, bytes).await)
+    }
+
+    /// Runs a segment's reads on this thread. Fails without any reply if they need more of this node.
+    pub(crate) fn attempt(
+        &self,
+        segment: &mut Segment,
+        now_ms: u64,
+        room: &Room,
+    ) -> Result<ReadResult, Lack> {
         debug_assert!(!segment.request.has_writes(), "only an entry changes data");
         let (Segment { request, response, .. }, gate) = (segment, self.slots.gate());
         let admission = gate.admission();
         if gate.for_reads(request) != SlotState::Served {
-            return ReadResult::Moved;
+            return Ok(ReadResult::Moved);
         }
-        let mut store = AtOneTime { keyspace: &self.keyspace, now_ms, is_settled: true };
+        let copies_max = match room.bytes {
+            QUICK_BYTES if self.memory.is_tight() => FREE_ROOM_BYTES,
+            bytes => bytes.max(QUICK_COPIES_BYTES_MAX),
+        };
+        let mut store = AtOneTime {
+            keyspace: &self.keyspace,
+            now_ms,
+            room,
+            is_untouched: request.is_untouched,
+            bytes_max: request.room_bytes(),
+            copies_max,
+            bytes: 0,
+            copies: 0,
+            records: 0,
+            is_settled: true,
+        };
         let mut meter = Meter::new(self.metrics.clone());
-        let ran = interpreter::run_reads(&mut store, (request, response), &mut meter);
+        let ran =
+            interpreter::run_reads(&mut store, (request, response), (&mut meter, &self.memory));
         meter.pause();
-        let result = match ran {
-            Err(why) => ReadResult::Malformed(why),
+        let outcome = match ran {
+            Ok(()) => Ok(Outcome::Done),
+            Err(Stop::Lack(lack)) => store.outcome(lack, request, &mut response.wanted_bytes),
+            Err(Stop::Malformed(why)) => {
+                response.clear_replies();
+                return Ok(ReadResult::Malformed(why));
+            }
+        };
+        let result = match outcome {
+            Err(lack) => Err(lack),
+            Ok(Outcome::Partial(0)) => Ok(ReadResult::Ended(Outcome::Partial(0))),
             // The reads may have missed keys.
-            Ok(()) if !gate.has_served_reads(request, admission) => ReadResult::Moved,
-            Ok(()) if !store.is_settled => ReadResult::Unsettled,
-            Ok(()) => return ReadResult::Done,
+            Ok(_) if !gate.has_served_reads(request, admission) => Ok(ReadResult::Moved),
+            Ok(_) if !store.is_settled => Ok(ReadResult::Unsettled),
+            Ok(outcome) => return Ok(ReadResult::Ended(outcome)),
         };
         response.clear_replies();
         result
+    }
+}
+
+/// Tells a search that its caller has given up, also when that is dropped.
+#[derive(Default)]
+struct Abandonment(Arc<AtomicBool>);
+
+impl Drop for Abandonment {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
     }
 }
 
@@ -101,51 +225,119 @@ impl Reader {
 struct AtOneTime<'a> {
     keyspace: &'a Keyspace,
     now_ms: u64,
+    room: &'a Room,
+    is_untouched: bool,
+    /// What the sender has room for, and what may be copied here.
+    bytes_max: usize,
+    copies_max: usize,
+    /// The same of the replies so far, and their records.
+    bytes: usize,
+    copies: usize,
+    records: u32,
     is_settled: bool,
 }
 
-impl ReadStore for AtOneTime<'_> {
-    type Error = Unreadable;
+enum Stop {
+    Lack(Lack),
+    Malformed(Unreadable),
+}
 
-    fn read(&mut self, calls: &[Call<'_>], reply: OnReply<'_>) -> Result<(), Unreadable> {
-        self.is_settled &= self.keyspace.read(calls, self.now_ms, reply);
+impl From<Unreadable> for Stop {
+    fn from(why: Unreadable) -> Stop {
+        Stop::Malformed(why)
+    }
+}
+
+impl AtOneTime<'_> {
+    /// What the sender is told of a lack, unless this node can try again with more.
+    fn outcome(
+        &self,
+        lack: Lack,
+        request: &Request,
+        wanted_bytes: &mut usize,
+    ) -> Result<Outcome, Lack> {
+        // Each attempt at a transaction repeats its earlier commands, so there should be few.
+        let with_earlier = |bytes: usize| bytes.saturating_add(2 * self.bytes);
+        match lack {
+            _ if request.may_divide && self.records > 0 => {
+                *wanted_bytes = if let Lack::Reply(bytes) = lack { bytes } else { 0 };
+                Ok(Outcome::Partial(self.records))
+            }
+            Lack::Reply(bytes) if self.bytes.saturating_add(bytes) > self.bytes_max => {
+                *wanted_bytes = with_earlier(bytes);
+                Ok(Outcome::Partial(0))
+            }
+            lack => Err(lack),
+        }
+    }
+}
+
+impl ReadStore for AtOneTime<'_> {
+    type Error = Stop;
+
+    fn read(&mut self, calls: &[Call<'_>], reply: OnReply<'_>) -> Result<(), Stop> {
+        let (keyspace, now_ms, room, mut lack) = (self.keyspace, self.now_ms, self.room, None);
+        let is_untouched = self.is_untouched;
+        let mut put = |answer: resp::Reply<'_>| {
+            let size = answer.size();
+            if lack.is_some() {
+            } else if self.bytes + size.bytes() > self.bytes_max {
+                lack = Some(Lack::Reply(size.bytes()));
+            } else if self.copies + size.copied_bytes > self.copies_max {
+                lack = Some(Lack::Work(2 * self.copies + size.copied_bytes));
+            } else {
+                (self.bytes, self.copies) =
+                    (self.bytes + size.bytes(), self.copies + size.copied_bytes);
+                return reply(answer);
+            }
+            keyspace::take_back_hit();
+        };
+        let mut read = || keyspace.read_within(calls, now_ms, room, &mut put);
+        let result = match calls {
+            [call] if is_untouched => keyspace.without_touching(call, now_ms, read),
+            _ => read(),
+        };
+        self.is_settled &= lack.map_or(result, Err).map_err(Stop::Lack)?;
+        self.records += 1;
         Ok(())
     }
 }
 
-/// A long read. If its caller gives up before it starts, it does not run.
-struct LongRead<T>(JoinHandle<T>);
-
-impl<T> Drop for LongRead<T> {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+/// What is known of a request's time before it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Few,
+    Many,
+    /// A part of a search, which may take seconds and wait for other threads.
+    Search,
 }
 
-/// Whether a request is a part of a search, which may take seconds and wait for other threads.
-fn is_search(request: &Request) -> bool {
-    let mut is_search = false;
-    request.each_command(&mut |args| is_search |= args[0] == b"ringfort.search");
-    is_search
-}
-
-/// Whether a request has many reads, or reads whose duration depends on the data.
-fn may_take_long(request: &Request) -> bool {
-    if request.reads.bytes() > SHORT_BYTES_MAX {
-        return true;
+impl Kind {
+    fn of(request: &Request) -> Kind {
+        let (mut is_search, mut reads) = (false, 0);
+        request.each_command(&mut |args| {
+            is_search |= args[0] == b"ringfort.search";
+            let is_counted =
+                request.reads.records() > QUICK_READS_MAX || request.reads.bytes() > 1024;
+            reads += usize::from(
+                is_counted && !keyspace::lookup(args).is_some_and(|it| it.spec.is_short()),
+            );
+        });
+        match request.reads.bytes() > QUICK_REQUEST_BYTES_MAX || reads > QUICK_READS_MAX {
+            _ if is_search => Kind::Search,
+            true => Kind::Many,
+            false => Kind::Few,
+        }
     }
-    let mut may_take_long = false;
-    request.each_command(&mut |args| {
-        let is_fast = |command: &keyspace::Command| command.spec.flags.has(Flags::FAST);
-        may_take_long |= !keyspace::lookup(args).is_some_and(is_fast);
-    });
-    may_take_long
 }
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
+    use keyspace::{Clock, NoObserver};
+
     use super::*;
-    use crate::request::Transaction;
 
     fn reads(lines: &[&str]) -> Request {
         let mut request = Request::default();
@@ -156,27 +348,65 @@ mod tests {
         request
     }
 
-    #[test]
-    fn long_reads_are_recognized_before_they_run() {
-        assert!(!may_take_long(&reads(&["get k", "hget h f", "dbsize"])));
-        assert!(may_take_long(&reads(&["get k", "smembers s"])));
-        assert!(may_take_long(&reads(&["get k"; 10_000])));
-        let (mut transaction, commands) = (Request::default(), &[(0, vec![&b"keys"[..], b"*"])]);
-        transaction.transaction(
-            Transaction { commands, writes: false, scripts: None, watch: None },
-            false,
-        );
-        assert!(may_take_long(&transaction));
+    /// It has a string of 1 MB, and a list of 2 MB.
+    fn reader() -> Arc<Reader> {
+        let (keyspace, value) = (Keyspace::new(1), vec![b'x'; 1_000_000]);
+        let mut push: Vec<&[u8]> = vec![b"rpush", b"list"];
+        push.extend([&value[..100]; 20_000]);
+        for args in [&[b"set", &b"string"[..], &value][..], &push] {
+            let calls = [Call { command: keyspace::lookup(args).expect("a command"), args, db: 0 }];
+            keyspace.write(&calls, Clock { now_ms: 1, seed: 1 }, &mut NoObserver, &mut |_| {});
+        }
+        let data = (Arc::new(keyspace), Arc::new(Slots::standalone()));
+        Arc::new(Reader::new(data, Arc::default(), Arc::default()))
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn long_reads_run_on_threads_of_their_own() {
-        let (keyspace, slots) = (Arc::new(Keyspace::new(1)), Arc::new(Slots::standalone()));
-        let reader = Arc::new(Reader::new(keyspace, slots, Arc::default()));
-        for line in ["get k", "smembers s"] {
-            let (segment, outcome) = reader.read(Segment::of(reads(&[line])), 1).await;
-            assert_eq!(outcome, ReadResult::Done);
-            assert!(!segment.response.out.is_empty(), "{line}");
+    #[test]
+    fn only_what_the_reply_needs_makes_a_read_long() {
+        let attempt = |line| reader().attempt(&mut Segment::of(reads(&[line])), 1, &Room::QUICK);
+        for line in ["get string", "lrange list 0 9", "lindex list 5", "scan 0"] {
+            assert_eq!(attempt(line), Ok(ReadResult::Ended(Outcome::Done)), "{line}");
         }
+        for line in ["lrange list 0 -1", "sort_ro list alpha limit 0 1", "bitcount string"] {
+            assert!(attempt(line).is_err(), "{line}");
+        }
+        assert_eq!(Kind::of(&reads(&["get k"; 10_000])), Kind::Many);
+    }
+
+    #[tokio::test]
+    async fn a_pipeline_is_answered_as_far_as_its_sender_has_room() {
+        let reader = reader();
+        for (room, outcome, replies) in [
+            (100_000, Outcome::Partial(1), 10),
+            (1_500_000, Outcome::Partial(2), 1_000_022),
+            (9_000_000, Outcome::Partial(2), 1_000_022),
+        ] {
+            let mut request = reads(&["strlen string", "get string", "lrange list 0 -1"]);
+            (request.room, request.may_divide) = (room, true);
+            let (segment, result) = reader.read(Segment::of(request), 1, || ready(false)).await;
+            assert_eq!((result, segment.response.out.len()), (ReadResult::Ended(outcome), replies));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_read_says_how_much_room_it_needs() {
+        let (reader, mut segment) = (reader(), Segment::of(reads(&["lrange list 0 -1"])));
+        segment.request.room = FREE_ROOM_BYTES;
+        for outcome in [Outcome::Partial(0), Outcome::Done] {
+            let result;
+            (segment, result) = reader.read(segment, 1, || ready(false)).await;
+            assert_eq!(result, ReadResult::Ended(outcome));
+            segment.request.room = segment.response.wanted_bytes;
+        }
+        assert!(segment.response.out.len() > 2_000_000);
+    }
+
+    #[tokio::test]
+    async fn a_read_that_waits_for_a_thread_ends_with_its_client() {
+        let reader = reader();
+        let _taken = reader.memory.turn(Lane::Long).await;
+        let long = Segment::of(reads(&["sort_ro list alpha"]));
+        let (_, result) = reader.read(long, 1, || ready(true)).await;
+        assert_eq!(result, ReadResult::Ended(Outcome::NotLeader));
     }
 }

@@ -44,7 +44,7 @@ impl Replay {
     ) -> Result<Replay, StorageError> {
         let slots = if is_clustered { Slots::clustered() } else { Slots::standalone() };
         // No entry is this process' own, so nobody waits for its replies.
-        let machine = ShardMachine::new(0, (databases, slots), Arc::default(), Arc::default());
+        let machine = ShardMachine::new(0, (databases, slots), Arc::default(), Default::default());
         let (keyspace, slots) = (machine.keyspace.clone(), machine.slots.clone());
         let across = machine.across.clone();
         let mut units = units.map(|unit| unit.map(|(unit, bytes)| (unit, bytes.into())));

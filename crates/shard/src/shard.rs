@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use cluster::topology::Topology;
 use keyspace::command::Flags;
 use keyspace::{Keyspace, Needs, Pin, Shortage, Spec};
+use memory::Memory;
 use metrics::Metrics;
 use raft::Group;
 use resp::Reply;
@@ -25,8 +26,10 @@ use crate::receipts::Receipts;
 use crate::replica_lag::ReplicaLag;
 use crate::scripts::{Runner, ScriptServer, Scripts};
 use crate::slots::{SlotGate, Slots};
+use crate::upkeep::memory::ReplicaMemory;
 use crate::watch::Watches;
 use crate::witness::Witness;
+use crate::write_window::WriteWindow;
 
 /// This node's replica of one shard.
 pub struct Shard {
@@ -35,6 +38,10 @@ pub struct Shard {
     pub(crate) keyspace: Arc<Keyspace>,
     pub(crate) settings: Arc<Settings>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) memory: Arc<Memory>,
+    /// The budget counts the data for as long as this lives.
+    pub(crate) _tenant: Arc<ReplicaMemory>,
+    pub(crate) window: WriteWindow,
     pub(crate) batcher: Arc<Batcher>,
     pub(crate) receipts: Arc<Receipts>,
     pub(crate) scripts: Arc<OnceLock<Scripts>>,
@@ -214,6 +221,12 @@ impl Shard {
 
 /// Memory and expiry.
 impl Shard {
+    /// The memory of its process.
+    #[inline]
+    pub fn memory(&self) -> &Arc<Memory> {
+        &self.memory
+    }
+
     /// The error for a write that is refused because memory or disk is full.
     #[inline]
     pub fn refuses_write(&self, spec: &Spec) -> Option<Reply<'static>> {
@@ -233,6 +246,7 @@ impl Shard {
         self.keyspace.set_notification_classes(self.settings.events());
         self.psync
             .set_bytes_max(self.settings.output_limit(settings::OutputClass::Replica).hard_bytes);
+        self.memory.measure();
         // A lower `maxmemory` may require evictions.
         self.batcher.wake();
     }

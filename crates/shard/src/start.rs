@@ -2,12 +2,13 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
 
 use base::Supervisor;
 use base::random::random_u64;
 use keyspace::DATABASES_MAX;
+use memory::Memory;
 use metrics::Metrics;
 use raft::{Group, GroupOptions, Peers, Storage, StorageError};
 use settings::Settings;
@@ -18,14 +19,16 @@ use tonic::service::Routes;
 use crate::apply::{ShardMachine, SkippingMachine};
 use crate::client_events::{ClientNotifier, TrackingProgress};
 use crate::consistency::{self, ComparedReplica, ConsistencyService};
-use crate::long_commands::LongWorkHost;
+use crate::long_commands::hand_over_during_long_work;
 use crate::moving::{self, MigrateService, MigrationHost, MigrationShard};
 use crate::reading::Reader;
 use crate::replica_lag::ReplicaLag;
 use crate::scripts::{ClusterRules, ScriptServer, Scripts, ShardScriptHost};
 use crate::shard::Shard;
 use crate::slots::Slots;
+use crate::upkeep::memory::ReplicaMemory;
 use crate::upkeep::{clock_check, expiry, free, indexes};
+use crate::write_window::WriteWindow;
 
 /// What a replica is started with.
 pub struct ShardOptions {
@@ -37,6 +40,8 @@ pub struct ShardOptions {
     pub settings: Arc<Settings>,
     /// The node's measurements.
     pub metrics: Arc<Metrics>,
+    /// The memory of its process.
+    pub memory: Arc<Memory>,
     /// Shared with the clients that cache keys.
     pub tracking: Arc<TrackingProgress>,
     /// Tells the node's clients what has changed.
@@ -59,6 +64,19 @@ pub enum StartError {
     Thread(io::Error),
 }
 
+impl ShardOptions {
+    fn machine(&self) -> ShardMachine {
+        // In a cluster the number of databases may change, so every replica has room for all.
+        let data = match self.group.standalone {
+            true => (self.settings.databases(), Slots::standalone()),
+            false => (DATABASES_MAX, Slots::clustered()),
+        };
+        let shared = (self.metrics.clone(), self.memory.clone());
+        let machine = ShardMachine::new(random_u64(), data, self.settings.clone(), shared);
+        ShardMachine { tracking: self.tracking.clone(), notifier: self.notifier.clone(), ..machine }
+    }
+}
+
 impl Shard {
     /// Loads the data, and starts to replicate and to execute requests other than scripts.
     pub async fn start(
@@ -67,19 +85,23 @@ impl Shard {
         peers: &Peers,
         tasks: &Supervisor,
     ) -> Result<Arc<Shard>, StartError> {
-        let ShardOptions { group, data_dir, settings, metrics, tracking, notifier, shares_process } =
+        let machine = Arc::new(options.machine());
+        let ShardOptions { group, data_dir, settings, metrics, memory, shares_process, .. } =
             options;
-        // In a cluster the number of databases may change, so every replica has room for all.
-        let data = match group.standalone {
-            true => (settings.databases(), Slots::standalone()),
-            false => (DATABASES_MAX, Slots::clustered()),
-        };
-        let machine = ShardMachine::new(random_u64(), data, settings.clone(), metrics.clone());
-        let machine = Arc::new(ShardMachine { tracking, notifier, ..machine });
         let keyspace = machine.keyspace.clone();
         free::start(&keyspace, metrics.clone()).map_err(StartError::Thread)?;
         if !group.standalone {
-            LongWorkHost::install(&keyspace);
+            hand_over_during_long_work(&keyspace);
+        }
+        let tenant = Arc::new(ReplicaMemory {
+            keyspace: keyspace.clone(),
+            settings: settings.clone(),
+            witness: machine.witness.clone(),
+            group: OnceLock::new(),
+        });
+        // A gateway has no data, and no `maxmemory` to be advised for.
+        if group.group != cluster::fleet::GATEWAY_SHARD {
+            memory.add_tenant(Arc::downgrade(&tenant) as _);
         }
         let index_work = Arc::new(Notify::new());
         let wake = index_work.clone();
@@ -93,8 +115,10 @@ impl Shard {
         );
         let skipping = skipping.map_err(|error| StartError::File(data_dir.clone(), error))?;
         let group = Group::start(group, storage, Arc::new(skipping), peers).await?;
+        tenant.group.get_or_init(|| group.clone());
         tasks.spawn(indexes::run(keyspace.clone(), group.clone(), data_dir, index_work));
-        let reader = Reader::new(keyspace.clone(), machine.slots.clone(), metrics.clone());
+        let reader =
+            Reader::new((keyspace.clone(), machine.slots.clone()), metrics.clone(), memory.clone());
         let replica_lag = ReplicaLag::new(settings.clone(), group.clone(), Handle::current());
         let shard = Shard {
             id: group.id(),
@@ -102,6 +126,9 @@ impl Shard {
             keyspace,
             settings,
             metrics,
+            memory,
+            _tenant: tenant,
+            window: WriteWindow::default(),
             batcher: machine.batcher.clone(),
             receipts: machine.receipts.clone(),
             scripts: machine.scripts.clone(),
@@ -142,7 +169,12 @@ impl Shard {
         cluster: Arc<dyn ClusterRules>,
     ) -> Result<(), StartError> {
         let data = (self.keyspace.clone(), self.slots.clone(), self.across.clone());
-        let host = ShardScriptHost::new(data, self.settings.clone(), server, cluster);
+        let host = ShardScriptHost::new(
+            data,
+            (self.settings.clone(), self.memory.clone()),
+            server,
+            cluster,
+        );
         let scripts = Scripts::start(host, self.metrics.clone()).map_err(StartError::Thread)?;
         assert!(self.scripts.set(scripts).is_ok(), "a node has one script thread");
         Ok(())
@@ -158,7 +190,7 @@ impl Shard {
     pub async fn grow(&self) -> Result<(), StorageError> {
         self.group.grow().await?;
         self.slots.join_cluster();
-        LongWorkHost::install(&self.keyspace);
+        hand_over_during_long_work(&self.keyspace);
         Ok(())
     }
 

@@ -111,12 +111,29 @@ impl Socket {
     /// Accepts some of the bytes; `WouldBlock`: none. With TLS they may still be buffered, see
     /// [`Socket::has_unsent_bytes`].
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        self.try_write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    /// The same for several pieces.
+    pub fn try_write_vectored(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         if let Some(mode) = &self.tls
             && let ClientMode::Encrypted(session) = &mut *mode.lock()
         {
-            return session.write(&self.tcp.stream, bytes);
+            return session.write(&self.tcp.stream, pieces);
         }
-        self.tcp.stream.try_write(bytes)
+        match pieces {
+            [bytes] => self.tcp.stream.try_write(bytes),
+            _ => self.tcp.stream.try_write_vectored(pieces),
+        }
+    }
+
+    /// Whether the next read may be a step of a TLS handshake, which costs as much as a hundred commands.
+    pub fn is_handshaking(&self) -> bool {
+        self.tls.as_ref().is_some_and(|mode| match &*mode.lock() {
+            ClientMode::Unknown { .. } => true,
+            ClientMode::Encrypted(session) => session.tls.is_handshaking(),
+            ClientMode::Plain => false,
+        })
     }
 
     /// Whether accepted bytes are still buffered. If so, call [`Socket::try_write`] again, even
@@ -219,12 +236,12 @@ impl Session {
         }
     }
 
-    fn write(&mut self, tcp: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    fn write(&mut self, tcp: &TcpStream, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         self.send(tcp)?;
         if self.tls.wants_write() {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let taken = self.tls.writer().write(bytes)?;
+        let taken = self.tls.writer().write_vectored(pieces)?;
         self.send(tcp)?;
         Ok(taken)
     }

@@ -196,6 +196,12 @@ pub fn message(message: &PeerMessage) -> String {
         PeerMessage::Transferred(reply) => format!("refused: {}", reply.refusal),
         PeerMessage::Snapshot(part) => snapshot_part(part),
         PeerMessage::Installed(reply) => format!("installed, {}", term(reply.vote)),
+        PeerMessage::Execute(part) if part.whole_bytes > 0 => {
+            format!("forward #{}: part of a request", part.id)
+        }
+        PeerMessage::Executed(part) if part.is_part => {
+            format!("forward #{}: part of a response", part.id)
+        }
         PeerMessage::Execute(execute) if !execute.step.is_empty() => {
             format!("step #{}: {}", execute.id, transaction::step(&execute.step))
         }
@@ -238,6 +244,9 @@ fn forward_outcome(executed: &ExecuteResponse) -> String {
         Outcome::Moved => "not executed: slots moved",
         Outcome::Locked => "not executed: a transaction has locked a key",
         Outcome::SpansShards => "not executed: needs a transaction across shards",
+        Outcome::Partial => "answered as far as the sender has room",
+        Outcome::TooLong => "not executed: has to be sent in pieces",
+        Outcome::NoMemory => "not executed: too little memory",
     };
     let entry = match executed.index {
         0 => String::new(),

@@ -1,7 +1,7 @@
 //! Watches a replica's data folder: that it is in place, and has room. Decision 0048.
 //!
 //! While room is short, the log is kept short by early checkpoints. When it is used up at so many replicas that the
-//! others are no quorum, the leader's machine refuses to grow.
+//! others are no quorum, the leader's machine refuses to grow. It is also told how much memory its followers have left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -25,12 +25,18 @@ const AMPLE_BYTES: u64 = 4 << 30;
 /// The least pause between early checkpoints. It is also as long as the last one took.
 const CHECKPOINT_PAUSE_MIN: Duration = Duration::from_millis(500);
 
+/// A follower's spare memory is noted when it has changed by this share.
+const MEMORY_CHANGE_ONE_IN: u64 = 8;
+
 /// The disks of a group's replicas, as far as this one knows them.
 #[derive(Default)]
 pub(crate) struct DiskStates {
     own: Mutex<DiskRoom>,
     /// The others that are full, by their last answers to heartbeats.
     full: Mutex<BTreeSet<NodeId>>,
+    /// The spare memory of this replica's process, and that of the others as of their last large change.
+    own_memory: Mutex<Option<u64>>,
+    memory: Mutex<BTreeMap<NodeId, u64>>,
     changed: Notify,
     /// [`Group::dispensable_followers`] at the last check with little room.
     dispensable: Mutex<BTreeSet<NodeId>>,
@@ -61,9 +67,39 @@ impl DiskStates {
             self.changed.notify_one();
         }
     }
+
+    /// The same for its memory.
+    pub(crate) fn note_memory(&self, node: NodeId, spare_bytes: Option<u64>) {
+        let mut memory = self.memory.lock();
+        let has_changed = match (memory.get(&node), spare_bytes) {
+            (Some(before), Some(now)) => now.abs_diff(*before) > before / MEMORY_CHANGE_ONE_IN,
+            (before, now) => before.is_some() != now.is_some(),
+        };
+        if has_changed {
+            memory.remove(&node);
+            memory.extend(spare_bytes.map(|bytes| (node, bytes)));
+            self.changed.notify_one();
+        }
+    }
 }
 
 impl Group {
+    /// Sets the memory that this replica's process has left, which its leader is told; 0: its data must not grow.
+    pub fn report_memory(&self, spare_bytes: Option<usize>) {
+        *self.inner.disks.own_memory.lock() = spare_bytes.map(|bytes| bytes as u64);
+    }
+
+    pub(crate) fn reported_memory(&self) -> Option<u64> {
+        *self.inner.disks.own_memory.lock()
+    }
+
+    /// Unlike a full disk, full memory ends the process with all its replicas. So every follower counts.
+    fn followers_memory(&self) -> Option<u64> {
+        let memory = self.inner.disks.memory.lock().clone();
+        let answering = (self.leads() && !memory.is_empty()).then(|| self.status().answering)?;
+        answering.iter().filter_map(|node| memory.get(node).copied()).min()
+    }
+
     /// The room on this replica's disk, as of a second ago at most.
     pub fn disk_room(&self) -> DiskRoom {
         *self.inner.disks.own.lock()
@@ -181,6 +217,7 @@ pub(super) async fn watch(inner: Weak<Inner>, machine: Weak<dyn Machine>, growth
         }
         let before = std::mem::replace(&mut *disks.own.lock(), room.unwrap_or_default());
         machine.set_disk_full(group.must_not_grow());
+        machine.set_followers_memory(group.followers_memory());
         if room.is_some_and(|room| room.is_short) {
             early.make_room(&group, &growth, before.is_short).await;
         }

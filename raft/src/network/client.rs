@@ -178,6 +178,7 @@ impl Link {
         self.network.vote_leases.shorten(self.target, Duration::from_millis(reply.patience_ms));
         self.network.clocks.answered(self.target, reply.unix_ms, asked_at);
         self.network.disks.note(self.target, reply.is_disk_full);
+        self.network.disks.note_memory(self.target, reply.spare_memory_bytes);
         let result = wire::read_append_reply(reply).map_err(malformed_reply);
         Ok(stream::once(async { result }).boxed())
     }

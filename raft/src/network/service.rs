@@ -160,7 +160,13 @@ pub(super) async fn heartbeat(
     note_leader(&group, &result);
     group.clocks().passed_on(&clocks);
     let (unix_ms, is_disk_full) = (Some(base::unix_ms()), group.disk_room().is_full);
-    Ok(pb::AppendReply { unix_ms, is_disk_full, ..append_reply(&group, result) })
+    let spare_memory_bytes = group.reported_memory();
+    Ok(pb::AppendReply {
+        unix_ms,
+        is_disk_full,
+        spare_memory_bytes,
+        ..append_reply(&group, result)
+    })
 }
 
 fn malformed(malformed: Malformed) -> Status {

@@ -202,6 +202,7 @@ fn frame2(reply: &Reply<'_>) -> Frame2 {
         Reply::Error(text) => Frame2::Error(one_line(text)),
         Reply::Integer(number) => Frame2::Integer(*number),
         Reply::Bulk(bytes) => Frame2::BulkString(bytes.to_vec()),
+        Reply::Shared(bytes) => Frame2::BulkString(bytes.to_vec()),
         Reply::BulkInteger(number) => text(&number.to_string()),
         Reply::Null | Reply::NullArray => Frame2::Null,
         Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => all(items),
@@ -235,6 +236,7 @@ fn frame3(reply: &Reply<'_>) -> Frame3 {
         Reply::Error(text) => Frame3::SimpleError { data: one_line(text), attributes },
         Reply::Integer(number) => Frame3::Number { data: *number, attributes },
         Reply::Bulk(bytes) => Frame3::BlobString { data: bytes.to_vec(), attributes },
+        Reply::Shared(bytes) => Frame3::BlobString { data: bytes.to_vec(), attributes },
         Reply::BulkInteger(number) => {
             Frame3::BlobString { data: number.to_string().into_bytes(), attributes }
         }
@@ -278,6 +280,7 @@ fn value3(reply: &Reply<'_>) -> Value {
         Reply::Error(text) => Value::Error(one_line(text)),
         Reply::Integer(number) => Value::Integer(*number),
         Reply::Bulk(bytes) => Value::Bulk(bytes.to_vec().into()),
+        Reply::Shared(bytes) => Value::Bulk(bytes.clone()),
         Reply::BulkInteger(number) => Value::Bulk(number.to_string().into()),
         Reply::Null | Reply::NullArray => Value::Null,
         Reply::Array(items) => Value::Array(all(items)),

@@ -61,7 +61,7 @@ pub(super) async fn import(
     let run =
         by_shard.into_iter().map(async |(shard, ShardCommands { mut segment, positions })| {
             segment.request.protocol = Protocol::Resp3;
-            (copies::execute(node, shard, segment).await.response.out, positions)
+            (copies::execute(node, shard, segment).await.response.out.into_joined(), positions)
         });
     let mut replies = vec![Bytes::new(); commands.len() + for_all_shards.len()];
     for (out, positions) in futures::future::join_all(run).await {
@@ -88,7 +88,7 @@ async fn transaction(node: &Node, command: &ImportCommand) -> Result<Option<Byte
     segment.request.protocol = Protocol::Resp3;
     segment.request.script(db, &args, false, RunAs(None));
     let segment = node.router.execute_on_any_slots(segment).await;
-    Ok(Some(segment.response.out.freeze()))
+    Ok(Some(segment.response.out.into_joined().freeze()))
 }
 
 fn unfinished_upgrade() -> Status {

@@ -63,6 +63,7 @@ pub(crate) async fn status(node: &Node, known_epoch: u64) -> proto::StatusRespon
         settings_left_behind: protection::settings_left_behind(node),
         certificate_warning: certificate_warning(node).unwrap_or_default(),
         disk_warning: disk.warning().unwrap_or_default(),
+        memory_warning: node.host.memory.plan().warning().unwrap_or_default(),
         is_disk_full: disk.is_full,
         health: node.mode().is_clustered().then(|| health_status::of(&node.router)),
         is_degraded: node.shard.group().is_degraded(),

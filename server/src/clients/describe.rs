@@ -3,22 +3,22 @@
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
 
-use super::{Client, TrackingFlag};
+use super::{Buffer, Client, TrackingFlag};
 
 impl Client {
     /// The description of a client: one line with Redis' fields.
     pub fn describe(&self, command: &str, now_ms: u64) -> String {
         let seconds_since = |ms: u64| now_ms.saturating_sub(ms) / 1000;
         let read = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-        let names = self.names();
+        let (names, output_bytes) = (self.names(), self.output_bytes());
         let mut line = String::with_capacity(320);
         let text = String::from_utf8_lossy;
         // Writing to a String cannot fail.
         let _ = writeln!(
             line,
             "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} \
-         multi={} watch={} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 \
-         omem=0 tot-mem=0 events=r cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
+         multi={} watch={} qbuf={} qbuf-free=0 argv-mem=0 multi-mem={} rbs=0 rbp=0 obl=0 oll={} \
+         omem={} tot-mem={} events={} cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
             self.id,
             self.addr,
             self.laddr,
@@ -33,6 +33,12 @@ impl Client {
             self.subscriptions[2].load(Ordering::Relaxed),
             self.multi_len.load(Ordering::Relaxed),
             self.watch_len.load(Ordering::Relaxed),
+            self.input_bytes(),
+            self.buffers.bytes(Buffer::Queued),
+            output_bytes.div_ceil(memory::CHUNK_BYTES),
+            output_bytes,
+            self.buffered_bytes(),
+            if output_bytes > 0 { "rw" } else { "r" },
             command,
             text(&self.user().name),
             match self.tracking(TrackingFlag::On) {

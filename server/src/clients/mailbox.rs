@@ -13,12 +13,16 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use resp::{Protocol, Reply, ReplyDecoder, Value};
 use settings::{OutputClass, OutputLimit, Settings};
+use shard::Replies;
 use tokio::sync::Notify;
 
 use super::Client;
 
 /// Shorter messages are copied into each mailbox, which costs less than sharing them between threads.
 const COPIED_BYTES_MAX: usize = 1024;
+
+/// What waits beyond this is on the budget's account. A subscriber that keeps up has less.
+const UNCHARGED_BYTES_MAX: u64 = 128 << 10;
 
 /// A message, encoded once for all of its receivers.
 pub struct Message<'a> {
@@ -176,24 +180,35 @@ impl Mailbox {
             self.arrived.notify_one();
         }
         waiting.bytes += message.len() as u64;
-        if waiting.is_over_limit() {
+        let (is_copied, memory) = (message.len() <= COPIED_BYTES_MAX, &client.memory);
+        let is_behind = waiting.bytes - message.len() as u64 > UNCHARGED_BYTES_MAX;
+        let lacks_memory = is_behind && memory.is_tight() && memory.last_plan().is_short;
+        if waiting.is_over_limit() || lacks_memory {
             *waiting = Waiting { closed: true, ..Waiting::default() };
-            tracing::warn!(
-                client = client.id,
-                "closed a subscriber: its messages exceed client-output-buffer-limit pubsub"
-            );
+            let limit = if lacks_memory {
+                "the machine's memory"
+            } else {
+                "client-output-buffer-limit pubsub"
+            };
+            tracing::warn!(client = client.id, "closed a subscriber: its messages exceed {limit}");
             return client.kill();
         }
-        let is_copied = message.len() <= COPIED_BYTES_MAX;
         if !waiting.last.is_empty()
             && (!is_copied || waiting.last.len() + message.len() > PIECE_BYTES)
         {
-            waiting.pieces.push_back(std::mem::take(&mut waiting.last).freeze());
+            let last = std::mem::take(&mut waiting.last);
+            waiting.pieces.push_back(if is_behind { memory.keep(&last) } else { last.freeze() });
         }
         match is_copied {
             true => waiting.last.extend_from_slice(message),
+            false if is_behind => waiting.pieces.push_back(memory.share(message)),
             false => waiting.pieces.push_back(message.clone()),
         }
+    }
+
+    /// The size of the waiting messages.
+    pub(super) fn bytes(&self) -> usize {
+        self.waiting.lock().bytes as usize
     }
 
     /// Whether the client was closed because of its limit.
@@ -208,13 +223,13 @@ impl Mailbox {
 
     /// Takes waiting messages in order, up to about `bytes_max`. If there are more,
     /// [`Mailbox::arrived`] resolves again.
-    pub fn take(&self, out: &mut BytesMut, bytes_max: usize) {
+    pub fn take(&self, out: &mut Replies, bytes_max: usize) {
         let mut waiting = self.waiting.lock();
         while out.len() < bytes_max && waiting.bytes > 0 {
             let piece = waiting.pieces.pop_front();
             let piece = piece.unwrap_or_else(|| std::mem::take(&mut waiting.last).freeze());
             waiting.bytes -= piece.len() as u64;
-            out.extend_from_slice(&piece);
+            out.push(piece);
         }
         if waiting.bytes == 0 {
             waiting.over_since = None;

@@ -2,6 +2,7 @@
 //!
 //! Leaves out the state that only a connection's own task uses (`session`).
 
+mod buffers;
 mod describe;
 mod ids;
 mod mailbox;
@@ -18,6 +19,7 @@ use std::task::Waker;
 use cluster::topology::Side;
 use futures::FutureExt;
 use keyspace::Spec;
+use memory::Memory;
 use parking_lot::Mutex;
 use resp::Protocol;
 use settings::Settings;
@@ -25,6 +27,7 @@ use shard::{Ticket, UserName};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
+pub use self::buffers::{Buffer, Buffers};
 pub use self::ids::ClientIds;
 pub use self::mailbox::{INVALIDATE, Mailbox, Message};
 pub use self::pause::{Pause, Paused};
@@ -130,6 +133,9 @@ pub struct Client {
     pub no_evict: AtomicBool,
     /// CLIENT NO-TOUCH.
     pub no_touch: AtomicBool,
+    /// What its connection holds.
+    pub buffers: Buffers,
+    memory: Arc<Memory>,
     names: Mutex<ClientNames>,
     user: Mutex<UserName>,
     last_command: Mutex<Option<&'static Spec>>,
@@ -419,6 +425,7 @@ impl Client {
 #[derive(Default)]
 pub struct Clients {
     ids: ClientIds,
+    memory: Arc<Memory>,
     count: AtomicU64,
     totals: Arc<Totals>,
     by_id: Mutex<BTreeMap<u64, Arc<Client>>>,
@@ -426,8 +433,8 @@ pub struct Clients {
 
 impl Clients {
     /// Without clients, whose ids come from `ids`.
-    pub fn new(ids: ClientIds) -> Clients {
-        Clients { ids, ..Clients::default() }
+    pub fn new(ids: ClientIds, memory: Arc<Memory>) -> Clients {
+        Clients { ids, memory, ..Clients::default() }
     }
 
     /// Registers a connection, with its remote and its local address.
@@ -496,6 +503,8 @@ impl Clients {
             readonly: AtomicBool::new(false),
             no_evict: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
+            buffers: Buffers::default(),
+            memory: self.memory.clone(),
             names: Mutex::default(),
             user: Mutex::default(),
             last_command: Mutex::new(None),

@@ -362,6 +362,7 @@ fn resetstat(node: &Node, _: u64, _: Args<'_>) -> Reply<'static> {
         &stats.connections_refused,
         &stats.closed_at_input_limit,
         &stats.closed_at_output_limit,
+        &stats.evicted_clients,
         &stats.commands,
         &stats.input_bytes,
         &stats.output_bytes,

@@ -55,6 +55,7 @@ fn of(node: &Node, with_commands: bool) -> Figures {
     let (clients, tracking) = (node.clients.totals(), node.tracking.counts());
     let gauges = named([
         ("connected_clients", node.clients.len() as u64),
+        ("mem_clients_normal", node.clients.buffered_bytes() as u64),
         ("blocked_clients", clients.blocked()),
         ("pubsub_clients", clients.listening()),
         ("watching_clients", clients.watching()),
@@ -92,6 +93,7 @@ fn counters(node: &Node) -> Vec<Figure> {
         ("expired_subkeys", read(&stats.expired_fields)),
         ("expired_keys", read(&stats.expired)),
         ("evicted_keys", read(&stats.evicted)),
+        ("evicted_clients", read(&stats.evicted_clients)),
         ("keyspace_hits", hits),
         ("keyspace_misses", misses),
         ("total_error_replies", node.metrics.errors.total()),

@@ -227,8 +227,7 @@ fn memory(node: &Node, view: &View, lines: &mut String) {
     field(lines, "mem_fragmentation_ratio", format_args!("{ratio:.2}"));
     field(lines, "mem_fragmentation_bytes", process.resident_bytes.saturating_sub(held));
     view.show(lines, "mem_not_counted_for_evict");
-    // The buffers of clients are not measured.
-    field(lines, "mem_clients_normal", 0);
+    view.show(lines, "mem_clients_normal");
     field(lines, "mem_allocator", "mimalloc");
     view.show(lines, "lazyfree_pending_objects lazyfreed_objects");
 }
@@ -271,8 +270,7 @@ fn stats(node: &Node, view: &View, lines: &mut String) {
     field(lines, "sync_full", 0);
     field(lines, "sync_partial_ok", 0);
     field(lines, "sync_partial_err", 0);
-    view.show(lines, "expired_subkeys expired_keys evicted_keys");
-    field(lines, "evicted_clients", 0);
+    view.show(lines, "expired_subkeys expired_keys evicted_keys evicted_clients");
     view.show(lines, "keyspace_hits keyspace_misses total_error_replies");
     view.show(lines, "total_reads_processed total_writes_processed");
     view.show(lines, "client_query_buffer_limit_disconnections");

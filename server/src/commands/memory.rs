@@ -73,7 +73,7 @@ fn stats(node: &Arc<Node>, _: Args<'_>) -> Reply<'static> {
     let fields = [
         ("peak.allocated", number(peak)),
         ("total.allocated", number(resident)),
-        ("clients.normal", number(0)),
+        ("clients.normal", number(node.clients.buffered_bytes() as u64)),
         ("overhead.total", number(resident.saturating_sub(data))),
         ("keys.count", number(keys)),
         ("keys.bytes-per-key", number(data.checked_div(keys).unwrap_or(0))),

@@ -19,6 +19,7 @@ use shard::{Inbox, SegmentReceiver};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::turns::Turns;
 use crate::clients::Client;
 
 /// Long enough for a runtime to poll the kernel once.
@@ -51,6 +52,9 @@ pub struct Exchange {
     /// Wakes [`Exchange::send_outgoing`].
     outgoing_added: Notify,
     connections: Mutex<Connections>,
+    /// For the steps of TLS handshakes, and for the chunks of long requests and replies.
+    pub(super) handshakes: Turns,
+    pub(super) chunks: Arc<Turns>,
 }
 
 /// The registered connections, by index.
@@ -71,6 +75,8 @@ impl Exchange {
             outgoing: Mutex::default(),
             outgoing_added: Notify::new(),
             connections: Mutex::default(),
+            handshakes: Turns::default(),
+            chunks: Arc::default(),
         };
         exchange.note_check(&mut exchange.connections.lock(), raft::uptime());
         Arc::new(exchange)

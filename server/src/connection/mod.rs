@@ -6,11 +6,13 @@
 //!
 //! Memory is bounded: a connection holds the input of one turn (or one larger request), at most
 //! [`OUTPUT_HIGH_BYTES`] of replies plus the last one, and one segment. Idle connections hold no
-//! buffers.
+//! buffers. The sum over all connections follows the budget: `input` for requests, and the router for replies.
 
 mod blocking;
 mod buffers;
 mod exchange;
+mod gathering;
+mod input;
 mod latency;
 mod moving;
 mod pieces;
@@ -18,6 +20,7 @@ mod post;
 mod psync;
 mod stream;
 mod transaction;
+mod turns;
 
 use std::future::poll_fn;
 use std::io;
@@ -32,16 +35,17 @@ use bytes::{Buf, BytesMut};
 use futures::future::BoxFuture;
 use keyspace::command::Flags;
 use keyspace::{KeyRef, PREFETCH_KEYS_MAX};
+use memory::Held;
 use metrics::stats::count;
 use resp::{ArgVec, Limits, Parser, Reply};
-use shard::{Outcome, Seen, Segment};
+use shard::{FREE_ROOM_BYTES, Outcome, Replies, Seen, Segment};
 use smallvec::SmallVec;
 use tls::Socket;
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use self::buffers::{READ_BYTES, release_buffer, take_buffer};
+use self::buffers::{release_buffer, take_buffer};
 use self::exchange::ConnectionReplySink;
 pub use self::exchange::Exchange;
 use self::latency::TurnLatency;
@@ -64,12 +68,10 @@ const SEGMENT_HIGH_BYTES: usize = 1024 * 1024;
 
 /// A turn takes this much input for each millisecond of a commit, which is 16 MB a second...
 const READ_AHEAD_BYTES_PER_MS: usize = 16 * 1024;
-/// ...up to this. One read may double it, and a failover is hidden only with less than 1 MiB in flight.
+/// ...but as much with TLS, where a read returns one record, as without...
+const READ_AHEAD_BYTES_MIN: usize = 64 * 1024;
+/// ...and up to this. One read may double it, and a failover is hidden only with less than 1 MiB in flight.
 const READ_AHEAD_BYTES_MAX: usize = 384 * 1024;
-
-/// Replies of a segment up to this size are copied into the thread's buffer, which is in the CPU
-/// cache. Keeping a buffer for each connection costs more.
-const COPIED_BYTES_MAX: usize = 16 * 1024;
 
 /// How long commands of one client may run before other clients of its thread get a turn.
 const TURN_MAX: Duration = Duration::from_millis(10);
@@ -84,10 +86,10 @@ const FAST_COMMANDS: u64 = 128;
 const PREFETCH_KEY_BYTES_MAX: usize = 256;
 
 impl Dispatch {
-    /// The output buffer, allocated if necessary.
-    fn output(&mut self) -> &mut BytesMut {
-        if self.out.capacity() == 0 {
-            self.out = take_buffer();
+    /// The output, with a buffer from the pool if it has none.
+    fn output(&mut self) -> &mut Replies {
+        if self.out.buffer().capacity() == 0 {
+            *self.out.buffer() = take_buffer();
         }
         &mut self.out
     }
@@ -106,6 +108,12 @@ enum StopReason {
 pub struct Connection {
     stream: ClientStream,
     input: BytesMut,
+    /// The memory of the input, and of the commands since MULTI, unless they are few.
+    held: Option<Held>,
+    /// The request that is arriving has been refused.
+    is_skipping: bool,
+    /// No byte of a request has arrived yet.
+    is_new: bool,
     parser: Parser,
     sink: ConnectionReplySink,
     dispatch: Dispatch,
@@ -131,7 +139,8 @@ impl Connection {
         let socket =
             Socket::new(stream, node.config.tls.as_deref(), settings.tls_auth_clients(), required);
         let session = Session::new(client, node.acl.users().default.clone());
-        Connection::of(node, exchange, ClientStream::new(socket), session)
+        let stream = ClientStream::new(socket, exchange.chunks.clone());
+        Connection::of(node, exchange, stream, session)
     }
 
     fn of(
@@ -144,6 +153,9 @@ impl Connection {
         Connection {
             stream,
             input: BytesMut::new(),
+            held: None,
+            is_skipping: false,
+            is_new: true,
             parser: Parser::new(),
             turn_since: None,
             latency: TurnLatency::start(),
@@ -198,7 +210,11 @@ impl Connection {
             Box::pin(self.resume()).await?;
         }
         while !self.dispatch.session.closing {
-            self.read().await?;
+            let bytes = self.read().await?;
+            // Boxed, or every connection's future would have room for it.
+            if self.has_input_to_count() && !Box::pin(self.hold_input(bytes)).await? {
+                continue;
+            }
             self.latency = TurnLatency::start();
             self.dispatch.session.client.set_in_turn(true);
             if self.dispatch.node.drain.refuses_commands() {
@@ -209,6 +225,7 @@ impl Connection {
             }
             self.turn().await?;
             self.end_turn();
+            self.release_input();
             self.release_buffers();
         }
         let Some(request) = self.dispatch.session.sync.take() else { return Ok(()) };
@@ -235,8 +252,8 @@ impl Connection {
         session.client.set_in_turn(false);
     }
 
-    /// Waits for input. Meanwhile, writes the messages that arrive for a subscriber.
-    async fn read(&mut self) -> Result<(), End> {
+    /// Waits for input, and returns its size. Meanwhile, writes the messages that arrive for a subscriber.
+    async fn read(&mut self) -> Result<usize, End> {
         self.stream.yield_if_buffered().await;
         loop {
             if self.client().take_request_to_move() && self.can_move() {
@@ -262,11 +279,10 @@ impl Connection {
             } else if !readable(&self.stream, self.client()).await? {
                 continue;
             }
-            if self.input.capacity() == 0 {
-                self.input = take_buffer();
+            if self.is_new && self.stream.is_handshaking() {
+                Box::pin(self.sink.0.handshakes.next()).await;
             }
-            self.input.reserve(self.parser.wanted(READ_BYTES).max(READ_BYTES / 4));
-            match self.stream.try_read_buf(&mut self.input) {
+            match self.try_read() {
                 Ok(0) => return Err(self.write_last_messages().await),
                 Ok(_) if self.input.len() as u64 > self.query_bytes_max() => {
                     tracing::warn!("closed a client: its input exceeds client-query-buffer-limit");
@@ -277,7 +293,8 @@ impl Connection {
                     let bytes = bytes + self.read_ahead()?;
                     count(&self.dispatch.node.metrics.stats.input_bytes, bytes as u64);
                     count(&self.dispatch.node.metrics.stats.reads, 1);
-                    return Ok(());
+                    self.is_new = false;
+                    return Ok(bytes);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.release_buffers(),
                 Err(error) => return Err(error.into()),
@@ -289,12 +306,14 @@ impl Connection {
     fn read_ahead(&mut self) -> io::Result<usize> {
         let Dispatch { node, session, .. } = &self.dispatch;
         if !(self.stream.has_more_input()
+            && !node.host.memory.is_tight()
             && (session.authenticated || node.acl.users().default.is_open()))
         {
             return Ok(0);
         }
         let commit_ms = node.router.peers().health().detector().commit_time().as_millis() as usize;
-        let bytes_max = (commit_ms * READ_AHEAD_BYTES_PER_MS).min(READ_AHEAD_BYTES_MAX);
+        let bytes_max =
+            (commit_ms * READ_AHEAD_BYTES_PER_MS).clamp(READ_AHEAD_BYTES_MIN, READ_AHEAD_BYTES_MAX);
         self.stream.read_ahead(&mut self.input, bytes_max)
     }
 
@@ -314,7 +333,7 @@ impl Connection {
     /// Returns empty buffers to the pool.
     fn release_buffers(&mut self) {
         release_buffer(&mut self.input);
-        release_buffer(&mut self.dispatch.out);
+        release_buffer(self.dispatch.out.buffer());
     }
 
     /// Processes everything that was read.
@@ -440,9 +459,9 @@ impl Connection {
                         continue;
                     }
                 }
-                Action::Reply(answer) => self.answer(answer).await?,
+                Action::Finish => self.flush(None).await?,
                 Action::ReplyLater(answer) => self.answer_later(answer).await?,
-                Action::Search(answer) => self.answer_search(answer).await?,
+                Action::Gather(answer) => Box::pin(self.answer_gathered(answer)).await?,
                 Action::Watch(keys) => {
                     self.dispatch.pause_meter();
                     let reply = self.watch(keys).await?;
@@ -468,12 +487,20 @@ impl Connection {
         if self.dispatch.segment.request.bytes() > SEGMENT_HIGH_BYTES && !is_last() {
             self.flush(None).await?;
         }
-        if self.dispatch.out.len() > OUTPUT_HIGH_BYTES {
+        if self.has_much_output() {
             self.flush(None).await?;
             self.write().await?;
             self.dispatch.check_lease();
         }
         Ok(StopReason::InputConsumed)
+    }
+
+    /// Whether the replies have to be written before the next command runs.
+    #[inline]
+    fn has_much_output(&self) -> bool {
+        let bytes = self.dispatch.out.len();
+        bytes > FREE_ROOM_BYTES
+            && (bytes > OUTPUT_HIGH_BYTES || self.dispatch.node.host.memory.is_tight())
     }
 
     /// Yields to the thread's other tasks when this client's commands have run for long: a pipeline
@@ -491,16 +518,7 @@ impl Connection {
         }
     }
 
-    async fn answer(&mut self, answer: BoxFuture<'static, Reply<'static>>) -> Result<(), End> {
-        self.dispatch.pause_meter();
-        let reply = answer.await;
-        self.close_if_unanswered(&reply).await?;
-        self.dispatch.reply(&reply);
-        self.dispatch.check_lease();
-        Ok(())
-    }
-
-    /// The same for an answer that may take long.
+    /// Replies with a result that may take long.
     async fn answer_later(
         &mut self,
         answer: BoxFuture<'static, Reply<'static>>,
@@ -508,26 +526,14 @@ impl Connection {
         // Earlier replies must not wait for it.
         self.write().await?;
         let asked_at = Instant::now();
-        self.answer(answer).await?;
+        self.dispatch.pause_meter();
+        let reply = answer.await;
+        self.close_if_unanswered(&reply).await?;
+        self.dispatch.reply(&reply);
+        self.dispatch.check_lease();
         if self.dispatch.last.is_some_and(|spec| spec.flags.has(Flags::BLOCKING)) {
             self.latency.exclude(asked_at.elapsed());
         }
-        Ok(())
-    }
-
-    /// The same for a search, whose reply may be large.
-    async fn answer_search(
-        &mut self,
-        answer: BoxFuture<'static, (Reply<'static>, usize)>,
-    ) -> Result<(), End> {
-        self.write().await?;
-        let (reply, bytes) = answer.await;
-        self.close_if_unanswered(&reply).await?;
-        shard::copying(bytes, || {
-            self.dispatch.reply(&reply);
-            drop(reply);
-        });
-        self.dispatch.refresh(base::unix_ms());
         Ok(())
     }
 
@@ -558,7 +564,7 @@ impl Connection {
         let dispatch = &mut self.dispatch;
         let mut segment = std::mem::take(&mut dispatch.segment);
         segment.request.may_divide = true;
-        let router = &dispatch.node.router;
+        let (router, needs_all_slots) = (&dispatch.node.router, segment.request.needs_all_slots);
         let mut segment = match exec.as_mut().filter(|exec| !exec.watches.is_empty()) {
             // Boxed, or every connection's future would have room for a renewal.
             Some(exec) => {
@@ -566,8 +572,8 @@ impl Connection {
             }
             None => router.execute(&self.sink, dispatch.shard, segment).await,
         };
-        if let Outcome::TooLong(records_max) = segment.response.outcome {
-            Box::pin(self.flush_in_pieces(&mut segment, records_max)).await?;
+        if let Outcome::TooLong(_) | Outcome::Partial(_) = segment.response.outcome {
+            Box::pin(self.flush_in_pieces(&mut segment, needs_all_slots)).await?;
         }
         if segment.response.outcome != Outcome::Done {
             self.close_if_single_redis(why_unanswered(segment.response.outcome)).await?;
@@ -632,10 +638,7 @@ impl Connection {
                 exec.response = Some(Box::new(std::mem::take(&mut segment.response)));
                 segment.response.seen = seen;
             }
-            _ if segment.response.out.len() > COPIED_BYTES_MAX && dispatch.out.is_empty() => {
-                std::mem::swap(&mut dispatch.out, &mut segment.response.out);
-            }
-            _ => dispatch.output().extend_from_slice(&segment.response.out),
+            _ => dispatch.output().append(&mut segment.response.out),
         }
     }
 

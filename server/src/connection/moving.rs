@@ -10,7 +10,7 @@ use std::task::Poll;
 
 use bytes::BytesMut;
 use resp::Parser;
-use shard::{Request, Segment};
+use shard::{Replies, Request, Segment};
 
 use super::stream::{ClientStream, End};
 use super::{Connection, Exchange};
@@ -25,7 +25,7 @@ pub struct Moved {
     parser: Parser,
     session: Session,
     /// Messages that have arrived at the old node.
-    out: BytesMut,
+    out: Replies,
     /// A command that was blocked, and its shard.
     blocked: Option<(Request, u32)>,
 }
@@ -52,7 +52,7 @@ impl Connection {
                     || node.notifications.is_from_replica(kind, name, level)
             });
         session.client.cannot_move.store(is_tied, Ordering::Relaxed);
-        !is_tied && session.watches.is_empty()
+        !is_tied && session.watches.is_empty() && !self.is_skipping
     }
 
     /// Makes the client one of `heir`.

@@ -1,4 +1,4 @@
-//! Sends a long pipeline across shards in pieces, one after the other.
+//! Sends a pipeline in pieces, one after the other, if it is too long for one transaction or its replies for their room.
 //!
 //! A pipeline promises order, not atomicity. Between its pieces, other clients get their keys, and its replies are
 //! written instead of piling up.
@@ -9,31 +9,49 @@ use super::stream::End;
 use super::{Connection, OUTPUT_HIGH_BYTES};
 
 impl Connection {
-    /// Executes a pipeline, and takes its replies over. Leaves it as done, without any.
+    /// Executes the rest of a pipeline, and takes its replies over. Leaves it as done, without any.
     pub(super) async fn flush_in_pieces(
         &mut self,
         whole: &mut Segment,
-        records_max: u32,
+        needs_all_slots: bool,
     ) -> Result<(), End> {
-        let mut left = whole.request.pieces(records_max as usize);
-        left.reverse();
-        while let Some(piece) = left.pop() {
-            let (router, shard) = (&self.dispatch.node.router, self.dispatch.shard);
-            let mut piece = router.execute(&self.sink, shard, Segment::of(piece)).await;
+        let (mut piece, all) = (Box::<Segment>::default(), whole.request.records());
+        (piece.response, piece.usual_room) =
+            (std::mem::take(&mut whole.response), whole.usual_room);
+        // The first record that has no reply, those of the last piece, and of the next one.
+        let (mut first, mut sent, mut records_max, mut may_grow) = (0, all, all, true);
+        loop {
             match piece.response.outcome {
-                Outcome::Done => {}
-                Outcome::TooLong(records_max) => {
-                    left.extend(piece.request.pieces(records_max as usize).into_iter().rev());
-                    continue;
+                Outcome::TooLong(records) => {
+                    records_max = (records as usize).min(sent.saturating_sub(1)).max(1);
+                    // What takes too long is not tried again. Large replies may be followed by small ones.
+                    may_grow = piece.response.wanted_bytes > 0;
                 }
-                outcome => self.close_if_single_redis(super::why_unanswered(outcome)).await?,
+                Outcome::Partial(records) => {
+                    (first, records_max) = (first + records as usize, 4 * records as usize)
+                }
+                Outcome::Done if may_grow && piece.response.out.len() <= OUTPUT_HIGH_BYTES => {
+                    (first, records_max) = (first + sent, all.min(2 * records_max));
+                }
+                Outcome::Done => first += sent,
+                outcome => {
+                    self.close_if_single_redis(super::why_unanswered(outcome)).await?;
+                    first += sent;
+                }
             }
+            whole.response.seen = whole.response.seen.max(piece.response.seen);
             self.take_replies(&mut piece, None);
-            if self.dispatch.out.len() > OUTPUT_HIGH_BYTES {
+            if first >= all {
+                break;
+            } else if self.has_much_output() {
                 self.write().await?;
             }
+            piece.clear();
+            piece.request = whole.request.piece(first, records_max);
+            (piece.request.needs_all_slots, sent) = (needs_all_slots, piece.request.records());
+            piece = self.dispatch.node.router.execute(&self.sink, self.dispatch.shard, piece).await;
         }
-        whole.response.outcome = Outcome::Done;
+        (whole.response.outcome, whole.usual_room) = (Outcome::Done, piece.usual_room);
         Ok(())
     }
 }

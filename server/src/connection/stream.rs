@@ -3,20 +3,25 @@
 //!
 //! Most clients send a whole pipeline before they read its first reply. If the server did not keep
 //! reading while it cannot write, both sides would wait for each other. So that input is buffered,
-//! up to `client-query-buffer-limit`.
+//! up to `client-query-buffer-limit`, and while the process has memory to spare.
 
+use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use memory::Account;
 use metrics::stats::count;
 use settings::OutputClass;
+use shard::Replies;
 use tls::Socket;
 use tokio::task::{coop, yield_now};
 use tokio::time::{sleep, timeout};
 
 use super::OUTPUT_HIGH_BYTES;
-use crate::clients::Mailbox;
+use super::turns::Turns;
+use crate::clients::{Buffer, Mailbox};
 use crate::node::Node;
 use crate::session::Session;
 
@@ -25,6 +30,9 @@ const BUFFERED_WHILE_BLOCKED_BYTES: usize = 64 * 1024;
 
 /// Buffer space for one read of such input.
 const READ_BYTES: usize = 16 * 1024;
+
+/// The pieces of one write.
+const PIECES_MAX: usize = 16;
 
 /// Interval of the check whether a client with unread input has disconnected.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,13 +57,15 @@ impl From<io::Error> for End {
 pub struct ClientStream {
     socket: Socket,
     /// Buffered input, which comes before what the socket has.
-    buffered: BytesMut,
+    buffered: Buffered,
+    /// Those of its thread for long replies.
+    turns: Arc<Turns>,
 }
 
 impl ClientStream {
     /// For a socket of which nothing was read.
-    pub fn new(socket: Socket) -> ClientStream {
-        ClientStream { socket, buffered: BytesMut::new() }
+    pub fn new(socket: Socket, turns: Arc<Turns>) -> ClientStream {
+        ClientStream { socket, buffered: Buffered::default(), turns }
     }
 
     /// Called before a read: a client with much buffered input yields to the others of its thread.
@@ -79,13 +89,7 @@ impl ClientStream {
         if self.buffered.is_empty() {
             return self.socket.try_read_buf(input);
         }
-        let bytes = self.buffered.len().min(input.capacity() - input.len());
-        input.extend_from_slice(&self.buffered[..bytes]);
-        self.buffered.advance(bytes);
-        if self.buffered.is_empty() {
-            self.buffered = BytesMut::new();
-        }
-        Ok(bytes)
+        Ok(self.buffered.take(input))
     }
 
     /// Whether the last read has probably left input behind.
@@ -111,33 +115,62 @@ impl ClientStream {
         Ok(input.len() - before)
     }
 
+    /// Whether the next read may be a step of a TLS handshake.
+    pub fn is_handshaking(&self) -> bool {
+        self.socket.is_handshaking()
+    }
+
     /// Writes all of `out`. Waits for a client that does not read, which is the back-pressure on
     /// it, until the time of its output limit has passed.
     pub async fn write(
         &mut self,
-        out: &mut BytesMut,
+        out: &mut Replies,
         node: &Node,
         session: &Session,
     ) -> Result<(), End> {
-        let written = out.len() as u64;
+        // It needs another turn when no more than this is left.
+        let (all, mut turn_end) = (out.len() as u64, out.len());
         while !out.is_empty() || self.socket.has_unsent_bytes() {
-            match self.socket.try_write(out) {
+            if out.len() <= turn_end && out.len() > 2 * OUTPUT_HIGH_BYTES {
+                Box::pin(self.turns.next()).await;
+                turn_end = out.len() - OUTPUT_HIGH_BYTES;
+            }
+            let written = match out.is_in_one_buffer() {
+                true => self.socket.try_write(out.start()),
+                false => self.socket.try_write_vectored(&out.slices::<PIECES_MAX>()),
+            };
+            match written {
                 Ok(bytes) => out.advance(bytes),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.writable(node, session).await?;
+                    // Boxed, or every connection's future would have room for it.
+                    Box::pin(self.stall(out, node, session)).await?;
+                    turn_end = out.len();
                 }
                 Err(error) => return Err(error.into()),
             }
         }
         out.clear();
-        count(&node.metrics.stats.output_bytes, written);
-        count(&node.metrics.stats.replies, u64::from(written > 0));
+        count(&node.metrics.stats.output_bytes, all);
+        count(&node.metrics.stats.replies, u64::from(all > 0));
         Ok(())
+    }
+
+    /// Counts the replies for as long as their client does not read.
+    async fn stall(&mut self, out: &Replies, node: &Node, session: &Session) -> Result<(), End> {
+        let buffers = &session.client.buffers;
+        let _held = node.host.memory.charge(Account::Replies, out.uncharged_bytes());
+        buffers.set(Buffer::Output, out.len());
+        buffers.set_stalled_since(base::unix_ms());
+        let writable = self.writable(node, session).await;
+        buffers.set(Buffer::Output, 0);
+        buffers.set(Buffer::Ahead, 0);
+        buffers.set_stalled_since(0);
+        writable
     }
 
     /// Waits until the client can receive more. Buffers its input meanwhile.
     async fn writable(&mut self, node: &Node, session: &Session) -> Result<(), End> {
-        let settings = &node.config.settings;
+        let (settings, memory) = (&node.config.settings, &node.host.memory);
         let limit = settings.output_limit(OutputClass::Normal);
         let write_timeout = match limit.soft_bytes == 0 || limit.soft_seconds == 0 {
             true => Duration::MAX,
@@ -146,11 +179,16 @@ impl ClientStream {
         // Buffers nothing for a client that has not logged in.
         let is_logged_in = session.authenticated || node.acl.users().default.is_open();
         let buffered_max = if is_logged_in { settings.query_buffer_bytes_max() } else { 0 };
-        let ClientStream { socket, buffered } = self;
+        let ClientStream { socket, buffered, .. } = self;
         let mut writable = std::pin::pin!(timeout(write_timeout, socket.writable()));
         let mut has_ended = false;
         loop {
-            let reads = !has_ended && (buffered.len() as u64) < buffered_max;
+            session.client.buffers.set(Buffer::Ahead, buffered.len);
+            node.note_client_buffers();
+            let may_read = !has_ended && (buffered.len as u64) < buffered_max;
+            // It has no reservation, since the client's own requests could then wait for it.
+            let has_memory =
+                buffered.len < READ_BYTES || memory.spare_bytes() > memory.last_plan().work_bytes;
             tokio::select! {
                 biased;
                 writable = &mut writable => {
@@ -160,9 +198,13 @@ impl ClientStream {
                     });
                     return Ok(written_in_time??);
                 }
-                readable = socket.readable(), if reads => readable?,
+                readable = socket.readable(), if may_read && has_memory => {
+                    readable?;
+                    has_ended = buffered.read(socket)?;
+                    coop::consume_budget().await;
+                }
+                () = sleep(CHECK_INTERVAL), if may_read && !has_memory => {}
             }
-            has_ended = buffer_input(socket, buffered)?;
         }
     }
 
@@ -191,7 +233,7 @@ impl ClientStream {
     pub async fn deliver(
         &mut self,
         mailbox: &Mailbox,
-        out: &mut BytesMut,
+        out: &mut Replies,
         node: &Node,
         session: &Session,
     ) -> Result<(), End> {
@@ -213,9 +255,9 @@ impl ClientStream {
     /// Resolves when the client has disconnected. The end of the stream comes after its input, so
     /// the input is buffered, up to a limit.
     pub async fn disconnected(&mut self) {
-        let ClientStream { socket, buffered } = self;
-        while buffered.len() < BUFFERED_WHILE_BLOCKED_BYTES {
-            if socket.readable().await.is_err() || buffer_input(socket, buffered).unwrap_or(true) {
+        let ClientStream { socket, buffered, .. } = self;
+        while buffered.len < BUFFERED_WHILE_BLOCKED_BYTES {
+            if socket.readable().await.is_err() || buffered.read(socket).unwrap_or(true) {
                 return;
             }
         }
@@ -228,12 +270,45 @@ impl ClientStream {
     }
 }
 
-/// Buffers the input that has arrived. Returns whether the stream has ended.
-fn buffer_input(socket: &Socket, buffered: &mut BytesMut) -> io::Result<bool> {
-    buffered.reserve(READ_BYTES);
-    match socket.try_read_buf(buffered) {
-        Ok(bytes) => Ok(bytes == 0),
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
-        Err(error) => Err(error),
+/// Input that has arrived, in pieces: a single buffer would be copied as it grows, and keep what was taken from it.
+#[derive(Default)]
+struct Buffered {
+    /// None is empty.
+    pieces: VecDeque<BytesMut>,
+    len: usize,
+}
+
+impl Buffered {
+    fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Adds the input that has arrived. Returns whether the stream has ended.
+    fn read(&mut self, socket: &Socket) -> io::Result<bool> {
+        let has_room = |piece: &mut BytesMut| piece.capacity() - piece.len() >= READ_BYTES;
+        let fresh =
+            || BytesMut::with_capacity(self.len.clamp(READ_BYTES, OUTPUT_HIGH_BYTES) + READ_BYTES);
+        let mut piece = self.pieces.pop_back_if(has_room).unwrap_or_else(fresh);
+        let read = socket.try_read_buf(&mut piece);
+        self.pieces.extend((!piece.is_empty()).then_some(piece));
+        match read {
+            Ok(bytes) => {
+                self.len += bytes;
+                Ok(bytes == 0)
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Moves bytes into the spare room of `input`, and returns how many.
+    fn take(&mut self, input: &mut BytesMut) -> usize {
+        let first = self.pieces.front_mut().expect("its caller has checked");
+        let bytes = first.len().min(input.capacity() - input.len());
+        input.extend_from_slice(&first[..bytes]);
+        first.advance(bytes);
+        self.pieces.pop_front_if(|first| first.is_empty());
+        self.len -= bytes;
+        bytes
     }
 }

@@ -18,9 +18,9 @@ impl Connection {
             return Ok(());
         }
         let before = self.dispatch.out.len();
-        let flushed = self.flush(Some(&mut exec)).await;
+        let mut flushed = self.flush(Some(&mut exec)).await;
         if flushed.is_ok() && !exec.merge.is_empty() {
-            Box::pin(self.merge(&exec)).await;
+            flushed = Box::pin(self.merge(&mut exec)).await;
         }
         if exec.silent {
             self.dispatch.out.truncate(before);
@@ -34,24 +34,38 @@ impl Connection {
 
     /// Merges the replies of a transaction's data commands with those of the commands that the
     /// connection itself answers.
-    async fn merge(&mut self, exec: &Exec) {
-        let Dispatch { session, node, out, now_ms, .. } = &mut self.dispatch;
+    async fn merge(&mut self, exec: &mut Exec) -> Result<(), End> {
+        let (out, protocol) = (&mut self.dispatch.out, self.dispatch.session.protocol);
         let data = exec.merge.iter().filter(|queued| queued.is_data()).count();
-        let replies = exec.response.as_ref().map(|it| (it, it.transaction_replies()));
-        let mut replies = match replies {
-            None => None,
-            Some((_, Some(replies))) if replies.len() == data => Some(replies),
+        let mut replies = match exec.response.as_mut().map(|it| (it.take_transaction_replies(), it))
+        {
+            None => Vec::new().into_iter(),
+            Some((Some(replies), _)) if replies.len() == data => replies.into_iter(),
+            Some((Some(_), _)) => {
+                return Err(self.close_unanswered("its leader has sent malformed replies"));
+            }
             // Aborted or refused: there is one reply for the whole transaction.
-            Some((response, _)) => return out.extend_from_slice(&response.out),
+            Some((None, response)) => {
+                out.append(&mut response.out);
+                return Ok(());
+            }
         };
-        resp::encode_array_header(exec.merge.len(), session.protocol, out);
+        resp::encode_array_header(exec.merge.len(), protocol, out.buffer());
         for queued in &exec.merge {
+            let Dispatch { session, node, out, now_ms, .. } = &mut self.dispatch;
             match queued.run {
                 QueuedRun::Data(_) => {
-                    let reply = replies.as_mut().and_then(Iterator::next);
-                    out.extend_from_slice(reply.expect("as many replies as data commands"));
+                    let mut reply = replies.next().expect("as many replies as data commands");
+                    match self.dispatch.later_search(queued, reply.start()).filter(|_| !exec.silent)
+                    {
+                        None => self.dispatch.out.append(&mut reply),
+                        Some(search) => {
+                            let gathered = self.while_connected(search).await?;
+                            self.put_gathered(gathered).await;
+                        }
+                    }
                 }
-                QueuedRun::Denied(why) => Reply::error(why).encode(session.protocol, out),
+                QueuedRun::Denied(why) => Reply::error(why).encode(session.protocol, out.buffer()),
                 QueuedRun::Server(_) => {
                     let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
                     let Some(Row::Server(command)) = commands::lookup(&args) else {
@@ -59,12 +73,14 @@ impl Connection {
                     };
                     let mut scope = Scope { session: &mut *session, node: &*node, now_ms: *now_ms };
                     for reply in command.answer_in_multi(&mut scope, &args).await {
-                        reply.encode(session.protocol, out);
+                        reply.encode(session.protocol, out.buffer());
                     }
                 }
             }
         }
         self.dispatch.refresh_hooks();
+        self.dispatch.check_lease();
+        Ok(())
     }
 
     /// [`readable`] for a client with watches, which are renewed meanwhile if they leave their leader.

@@ -125,7 +125,7 @@ impl Dispatch {
     }
 
     /// Replies with an error. An open transaction will abort.
-    pub(super) fn refuse(&mut self, error: Reply<'static>) -> Action {
+    pub fn refuse(&mut self, error: Reply<'static>) -> Action {
         if let Some(multi) = &mut self.session.multi {
             multi.refused = true;
         }

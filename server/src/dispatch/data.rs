@@ -3,7 +3,7 @@
 use keyspace::command::Group;
 use keyspace::{Args, Call, Command, Run};
 use routing::multi_shard;
-use shard::{Admission, Blocking, LocalRead, RunAs};
+use shard::{Admission, Blocking, LocalAnswer, LocalRead, RunAs};
 
 use super::{Action, Dispatch, Reads};
 
@@ -31,12 +31,12 @@ impl Dispatch {
             return Action::Block;
         }
         let run = command.run.attempt();
-        if matches!(run, Run::Read(_))
-            && is_first
-            && self.may_read_here(shard)
-            && self.read_here(command, args)
-        {
-            return Action::Done;
+        if matches!(run, Run::Read(_)) && is_first && self.may_read_here(shard) {
+            match self.read_here(command, args) {
+                LocalAnswer::Done => return Action::Done,
+                LocalAnswer::Long => return self.read_here_later(command, shard, args),
+                LocalAnswer::NotHere => {}
+            }
         }
         self.open_segment(shard);
         let request = &mut self.segment.request;
@@ -51,9 +51,9 @@ impl Dispatch {
         Action::Done
     }
 
-    /// Answers a read from this replica; `false`: it needs the leader after all.
+    /// Answers a read from this replica, if that is possible at once.
     #[inline]
-    fn read_here(&mut self, command: &'static Command, args: Args<'_>) -> bool {
+    fn read_here(&mut self, command: &'static Command, args: Args<'_>) -> LocalAnswer {
         let read = LocalRead {
             call: Call { command, args, db: self.session.db },
             now_ms: self.shard_ms,
@@ -62,16 +62,34 @@ impl Dispatch {
             needs_all_slots: self.needs_all_slots,
         };
         let before = self.out.len();
-        if !self.node.shard.read_now(&read, &mut self.admission, &mut self.out, &mut self.meter) {
+        let answer =
+            self.node.shard.read_now(&read, &mut self.admission, &mut self.out, &mut self.meter);
+        if answer == LocalAnswer::NotHere {
             // The slot's owner has to be checked again.
             self.owned = false;
             self.invalidate_after_read(command, args);
-            return false;
-        }
-        if self.silent() {
+        } else if self.silent() {
             self.out.truncate(before);
         }
-        true
+        answer
+    }
+
+    /// Makes a request of a read that has to wait for a thread or for memory.
+    #[cold]
+    fn read_here_later(&mut self, command: &'static Command, shard: u32, args: Args<'_>) -> Action {
+        if self.session.tracks.is_some() {
+            // They are invalidated if another replica has to answer after all.
+            let mut add =
+                |index: usize| self.pending_invalidations.add(args[index], Some(u64::MAX));
+            let _ = command.spec.key_indexes(args, &mut add);
+        }
+        self.open_segment(shard);
+        let (is_untouched, silent) =
+            (self.has_hooks && self.reads_untouched(command), self.silent());
+        let request = &mut self.segment.request;
+        (request.is_local, request.is_untouched) = (true, is_untouched);
+        request.read(self.session.db, args, silent);
+        Action::Finish
     }
 
     /// Runs a command on several shards. Everything before it is executed first.
@@ -89,7 +107,7 @@ impl Dispatch {
         // This node is not notified of changes of other shards' keys.
         self.invalidate_after_read(command, args);
         let (db, user) = (self.session.db, self.session.script_user());
-        Action::Reply(multi_shard::run(&self.node.router, db, user, command, args))
+        Action::Gather(multi_shard::run(&self.node.router, db, user, command, args))
     }
 
     /// Starts a segment for `shard`, unless one is pending.

@@ -24,14 +24,14 @@ mod transaction;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use futures::future::BoxFuture;
 use keyspace::command::Flags;
 use keyspace::{Args, Spec, script};
 use metrics::Meter;
 use metrics::command_log::Logged;
 use resp::Reply;
-use shard::{Admission, Response, Segment, Watch, WatchedKey};
+use routing::multi_shard::Gathered;
+use shard::{Admission, Replies, Response, Segment, Watch, WatchedKey};
 
 use self::target::Target;
 use crate::commands::{self, Row, ServerRun};
@@ -63,12 +63,12 @@ pub enum Action {
     Ask,
     /// Wait until messages can be exchanged with the other processes, then offer the same request again.
     AwaitPost(Need),
-    /// Await this result, which takes only a moment, and reply with it.
-    Reply(BoxFuture<'static, Reply<'static>>),
-    /// The same, but it may take as long as the client asked for.
+    /// Finish the pending segment, which is this request.
+    Finish,
+    /// Await this result, which may take as long as the client asked for, and reply with it.
     ReplyLater(BoxFuture<'static, Reply<'static>>),
-    /// The same for a search, with about the size of its reply.
-    Search(BoxFuture<'static, (Reply<'static>, usize)>),
+    /// The same for a command that asks several shards. One that only reads is dropped when its client leaves.
+    Gather(BoxFuture<'static, Gathered>),
     /// Watch these keys, by their shards, then reply.
     Watch(BTreeMap<u32, Vec<WatchedKey>>),
     /// Finish the pending segment, which is this transaction.
@@ -115,7 +115,7 @@ pub struct Dispatch {
     /// The shard of the pending segment.
     pub shard: u32,
     /// Replies that are ready to be sent, before those of the segment.
-    pub out: BytesMut,
+    pub out: Replies,
     /// Where reads can be answered.
     reads: Reads,
     /// Of the slots that this shard serves, as of the turn's beginning or of the last read that found
@@ -164,7 +164,7 @@ impl Dispatch {
             node,
             session,
             segment: Box::default(),
-            out: BytesMut::new(),
+            out: Replies::default(),
             reads: Reads::Leader,
             admission: Admission::NONE,
             owned: true,
@@ -325,7 +325,7 @@ impl Dispatch {
     }
 
     /// Whether this command's reply is suppressed.
-    fn silent(&self) -> bool {
+    pub fn silent(&self) -> bool {
         self.session.reply_mode != ReplyMode::On
     }
 
@@ -336,7 +336,7 @@ impl Dispatch {
         }
         if !self.silent() {
             if self.segment.request.is_empty() {
-                reply.encode(self.session.protocol, &mut self.out);
+                self.out.put(reply, self.session.protocol, &self.node.host.memory);
             } else {
                 self.segment.request.literal(reply, self.session.protocol);
             }

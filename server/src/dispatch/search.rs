@@ -1,17 +1,20 @@
 //! Runs a command of search that is in no transaction: at once if this node leads all slots and that is quick, and
 //! otherwise at the leaders of all shards.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use keyspace::command::Flags;
-use keyspace::{Args, Command, QuickSearch};
+use keyspace::{Args, Command, LATER_SEARCH, QuickSearch};
 use metrics::Meter;
 use resp::Reply;
-use routing::multi_shard::{self, Searcher};
-use search::Request;
+use routing::multi_shard::{self, Gathered, Searcher};
+use search::{Moment, Request};
 
 use super::{Action, Dispatch};
+use crate::session::{Queued, QueuedRun};
 
 /// Longer arguments take too long to read for a thread that serves other clients.
 const QUICK_BYTES_MAX: usize = 256 << 10;
@@ -28,31 +31,56 @@ impl Dispatch {
             self.log(meter.take_logged());
             return self.reply(&reply);
         }
-        let (node, client, user) =
-            (self.node.clone(), self.session.client.clone(), self.session.user.clone());
-        let searcher = Searcher {
-            db: self.session.db,
-            protocol: self.session.protocol,
-            user: self.session.script_user(),
-            may_read: Box::new(move |prefix| user.covers(spec, prefix, false)),
-        };
+        let (node, client) = (self.node.clone(), self.session.client.clone());
+        let searcher = self.searcher(command, self.session.db, Moment::Now);
         let owned: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
         let answer = async move {
             let args: Vec<&[u8]> = owned.iter().map(Vec::as_slice).collect();
-            let (mut reply, bytes) =
-                multi_shard::search(&node.router, searcher, command, &args).await;
+            let mut gathered = multi_shard::search(&node.router, searcher, command, &args).await;
             // The shard that has run a change has counted it.
             if !spec.flags.has(Flags::WRITE) {
-                end(&mut meter, &args, (&mut reply, bytes), began);
+                end(&mut meter, &args, (&mut gathered.reply, gathered.bytes), began);
                 node.metrics.log_commands(
                     meter.take_logged(),
                     &client.addr.to_string(),
                     &client.names().name,
                 );
             }
-            (reply, bytes)
+            gathered
         };
-        Action::Search(answer.boxed())
+        Action::Gather(answer.boxed())
+    }
+
+    /// Runs a search of a transaction that has ended, if that is what its reply asks for.
+    pub fn later_search(
+        &self,
+        queued: &Queued,
+        reply: &[u8],
+    ) -> Option<BoxFuture<'static, Gathered>> {
+        let QueuedRun::Data(command) = queued.run else { return None };
+        let number = reply
+            .strip_prefix(b"-")?
+            .strip_prefix(LATER_SEARCH.as_bytes())
+            .filter(|_| queued.searches())?;
+        let moment = Moment::Kept(str::from_utf8(number).ok()?.trim_end().parse().ok()?);
+        let (node, searcher, owned) =
+            (self.node.clone(), self.searcher(command, queued.db, moment), queued.args.clone());
+        let answer = async move {
+            let args: Vec<&[u8]> = owned.iter().map(Vec::as_slice).collect();
+            multi_shard::search(&node.router, searcher, command, &args).await
+        };
+        Some(answer.boxed())
+    }
+
+    fn searcher(&self, command: &'static Command, db: u8, moment: Moment) -> Searcher {
+        let user = self.session.user.clone();
+        Searcher {
+            db,
+            protocol: self.session.protocol,
+            user: self.session.script_user(),
+            may_read: Arc::new(move |prefix| user.covers(&command.spec, prefix, false)),
+            moment,
+        }
     }
 
     fn search_here(&mut self, command: &'static Command, args: Args<'_>) -> Option<Reply<'static>> {

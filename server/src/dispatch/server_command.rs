@@ -122,7 +122,9 @@ impl Dispatch {
                 if command.spec.flags.has(Flags::UNSUBSCRIBES) {
                     self.flush_mailbox();
                 }
-                replies.iter().for_each(|reply| reply.encode(self.session.protocol, &mut self.out));
+                replies
+                    .iter()
+                    .for_each(|reply| reply.encode(self.session.protocol, self.out.buffer()));
                 Action::Done
             }
             ServerRun::Deferred(run, _) => {

@@ -154,7 +154,10 @@ impl Dispatch {
         // A single Redis of one shard runs the command itself, so that MONITOR and the statistics show it.
         let runs_itself =
             router.any_slots().shard().is_some() && (mode.is_single_redis() || !covers_all);
-        if multi_shard::needs_no_transaction(command) && !is_queued && !runs_itself {
+        if !is_queued
+            && !runs_itself
+            && multi_shard::needs_no_transaction(router, command, self.session.db)
+        {
             return Target::Several(command);
         }
         // A shard without slots may lack the scripts and functions.

@@ -105,7 +105,7 @@ impl Dispatch {
         let is_logged =
             |queued: &&Queued| queued.is_data() || (logs_messages && queued.publishes());
         let data = multi.queued.iter().filter(is_logged).count();
-        let merged = data < multi.queued.len();
+        let merged = data < multi.queued.len() || multi.queued.iter().any(Queued::searches);
         if !self.segment.request.is_empty() && (merged || !self.session.watches.is_empty()) {
             return Action::Flush;
         }
@@ -124,9 +124,15 @@ impl Dispatch {
         let mut multi = self.leave_multi().expect("checked above");
         if multi.refused {
             self.unwatch();
-            return self.reply(&Reply::error(
-                "EXECABORT Transaction discarded because of previous errors.",
-            ));
+            return self.reply(&match multi.lacked_memory {
+                true => Reply::Error(
+                    format!("EXECABORT Transaction discarded because of: {}", memory::NoRoom::TEXT)
+                        .into(),
+                ),
+                false => {
+                    Reply::error("EXECABORT Transaction discarded because of previous errors.")
+                }
+            });
         }
         let watches = std::mem::take(&mut self.session.watches);
         let watch = watches.first();

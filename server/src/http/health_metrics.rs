@@ -66,7 +66,7 @@ fn of_links(links: &[LinkHealth]) -> String {
     .concat()
 }
 
-fn gauge(name: &str, help: &str, series: Vec<(String, f64)>) -> String {
+pub(super) fn gauge(name: &str, help: &str, series: Vec<(String, f64)>) -> String {
     let lines = series.iter().map(|(labels, value)| format!("{name}{{{labels}}} {value}\n"));
     [format!("# HELP {name} {help}\n# TYPE {name} gauge\n")].into_iter().chain(lines).collect()
 }

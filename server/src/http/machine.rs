@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::{health_metrics, metrics};
+use super::{health_metrics, memory_metrics, metrics};
 use crate::node::host::{Hosted, Phase};
 use crate::node::{Host, Node};
 use crate::readiness;
@@ -21,6 +21,7 @@ pub(super) async fn metrics(host: &Host, tables: fn(&Node) -> String) -> String 
     let own = metrics::sample_machine(is_ready, nodes.len(), stopped).with_process();
     let mut pages = vec![metrics::page(&own)];
     pages.extend(host.running().first().map(|node| health_metrics::page(node)));
+    pages.push(memory_metrics::page(host));
     for hosted in nodes.values() {
         match (&hosted.phase, hosted.node()) {
             (_, Some(node)) => pages.push(metrics::page(&metrics::sample(&node)) + &tables(&node)),

@@ -7,6 +7,7 @@ mod dashboard;
 mod health_metrics;
 mod histograms;
 mod machine;
+mod memory_metrics;
 mod metrics;
 mod slot_ranges;
 
@@ -213,6 +214,7 @@ async fn probe(subject: &Subject, path: &str) -> Option<Answer> {
         ("/metrics", Subject::Node(node)) => Answer::metrics(
             metrics::page(&metrics::sample(node).with_process())
                 + &health_metrics::page(node)
+                + &memory_metrics::page(&node.host)
                 + &tables(node),
         ),
         ("/metrics", Subject::Machine(host)) => {

@@ -28,6 +28,10 @@ const ARRIVALS_MAX: usize = 128;
 /// Clients of Raft's thread, if the node has peers: a heartbeat waits for a turn of each of them.
 const SHARED_CLIENTS_MAX: usize = 256;
 
+/// What the kernel buffers for a client beyond the bytes on the wire. It counts against the limit of the process.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 512 << 10;
+
 /// A connection that no thread serves yet.
 pub(super) enum Arrival {
     New(Accepted),
@@ -201,6 +205,8 @@ fn prepare(
     // A Unix socket has neither delays nor probes.
     if options.tls != TlsNeed::Never {
         stream.set_nodelay(true)?;
+        #[cfg(target_os = "linux")]
+        SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
         let idle = node.config.settings.tcp_keepalive_seconds();
         if idle > 0 {
             let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(idle));

@@ -6,6 +6,7 @@ use std::sync::{Arc, Once, Weak};
 
 use cluster::Address;
 use cluster::fleet::GATEWAY_SHARD;
+use memory::Memory;
 use parking_lot::Mutex;
 use proto::post::Figures;
 use raft::{Hub, LogThreads, Storage, StorageOptions, StorageResult};
@@ -21,6 +22,10 @@ use crate::pubsub::{Peer, Post};
 pub struct Host {
     /// The first address for clients, if the process is a machine.
     pub(crate) machine: Option<Address>,
+    pub(crate) memory: Arc<Memory>,
+    /// The nodes whose clients share it, and a lock for the one that watches over them.
+    pub(crate) serving: Mutex<Vec<Weak<Node>>>,
+    pub(crate) memory_watch: tokio::sync::Mutex<()>,
     pub(crate) hub: Hub,
     pub(crate) log_threads: LogThreads,
     pub(crate) siblings: Siblings,
@@ -111,6 +116,9 @@ impl Host {
             simulation: None,
             machine,
             log_threads,
+            memory: Arc::new(Memory::of_process()),
+            serving: Mutex::default(),
+            memory_watch: tokio::sync::Mutex::default(),
             hub: Hub::default(),
             siblings: Siblings::default(),
             threads: ClientThreads::default(),
@@ -121,10 +129,20 @@ impl Host {
         }
     }
 
-    /// The same in a simulation.
+    /// For one node in a simulation.
+    pub fn with_modelled_memory() -> Host {
+        Host { memory: Arc::default(), ..Host::default() }
+    }
+
+    /// A machine in a simulation.
     pub(crate) fn simulated(machine: Address, simulation: Arc<dyn Simulation>) -> Host {
         let (threads, simulation) = (ClientThreads::none(), Some(simulation));
-        Host { threads, simulation, ..Host::new(Some(machine), LogThreads::default()) }
+        Host {
+            threads,
+            simulation,
+            memory: Arc::default(),
+            ..Host::new(Some(machine), LogThreads::default())
+        }
     }
 
     /// Whether `ringfort start` runs in this process.

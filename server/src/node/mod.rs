@@ -92,6 +92,13 @@ pub struct Node {
 }
 
 impl Node {
+    /// A client's buffers have changed, and may exceed `maxmemory-clients`.
+    pub(crate) fn note_client_buffers(&self) {
+        if self.config.settings.maxmemory_clients_bytes() > 0 {
+            self.host.memory.note_pressure();
+        }
+    }
+
     /// What it is to its clients.
     #[inline]
     pub fn mode(&self) -> settings::Mode {

@@ -8,6 +8,7 @@ mod error;
 pub(crate) mod growth;
 mod hand_over;
 pub(crate) mod life;
+mod memory_watch;
 mod opening;
 mod running;
 mod start;

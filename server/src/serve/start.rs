@@ -71,11 +71,13 @@ pub async fn start(
     let (tasks, peers) =
         (Tasks::on_current_runtime(supervisor), peers(&config, &assignment, &storage, &host)?);
     let messaging = Messaging::new(&config, &assignment, &host);
+    host.memory.set_limit(config.settings.memory_limit_bytes());
     let options = ShardOptions {
         group: group_options(&config, &assignment),
         data_dir: config.data_dir.clone(),
         settings: config.settings.clone(),
         metrics: metrics.clone(),
+        memory: host.memory.clone(),
         tracking: messaging.tracking.progress().clone(),
         notifier: messaging.notifier(),
         shares_process: host.is_machine(),
@@ -103,7 +105,7 @@ pub async fn start(
             started_at_ms: unix_ms(),
             last_save: Mutex::new(LastCheckpoint { at_ms: unix_ms(), ..LastCheckpoint::default() }),
             run_id: format!("{:016x}{:016x}{:08x}", random_u64(), random_u64(), std::process::id()),
-            clients: Clients::new(ids),
+            clients: Clients::new(ids, host.memory.clone()),
             shard,
             tasks,
             config,

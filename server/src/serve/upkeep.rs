@@ -23,6 +23,7 @@ pub(super) fn start(node: &Arc<Node>) {
         start_for_cluster(node, node.config.topology(node.bound), contacts);
     }
     node.tasks.spawn(close_idle(node.clone()));
+    node.tasks.spawn(super::memory_watch::run(node.clone()));
     // A machine follows the certificates that its nodes share.
     if let Some(credentials) = node.config.tls.as_ref().filter(|_| !node.host.is_machine()) {
         node.tasks.spawn(Credentials::follow(Arc::downgrade(credentials)));

@@ -1,6 +1,6 @@
 //! The queue between MULTI and EXEC.
 
-use keyspace::command::{ChannelArgs, Flags};
+use keyspace::command::{ChannelArgs, Flags, Group};
 use keyspace::{Args, Command, Run, Spec};
 
 /// Commands that one transaction may queue. A million is far more than any real transaction has.
@@ -35,6 +35,12 @@ impl Queued {
         matches!(self.run, QueuedRun::Data(command) if command.run.writes()) || self.is_script()
     }
 
+    /// Whether it is a search, which may be left to the connection if it is slow.
+    pub fn searches(&self) -> bool {
+        let is_search = |spec: &Spec| spec.group == Group::Search && !spec.flags.has(Flags::WRITE);
+        matches!(self.run, QueuedRun::Data(command) if is_search(&command.spec))
+    }
+
     /// Whether it is PUBLISH or SPUBLISH.
     pub fn publishes(&self) -> bool {
         matches!(self.run, QueuedRun::Server(spec) if spec.channels == ChannelArgs::First)
@@ -63,7 +69,9 @@ pub struct Multi {
     /// The queued commands.
     pub queued: Vec<Queued>,
     /// Bytes of their arguments.
-    bytes: usize,
+    pub bytes: usize,
+    /// It was dropped, since the process has too little memory.
+    pub lacked_memory: bool,
     /// The database that the last queued SELECT chose for the commands after it.
     selected: Option<u8>,
     /// A command was refused while queueing, so EXEC replies EXECABORT.
@@ -75,6 +83,11 @@ pub struct Multi {
 }
 
 impl Multi {
+    /// Drops the commands. EXEC will say why.
+    pub fn refuse_for_memory(&mut self) {
+        (self.queued, self.bytes, self.refused, self.lacked_memory) = (Vec::new(), 0, true, true);
+    }
+
     /// Queues a command for database `db`, or for the one that an earlier queued SELECT chose, of
     /// `databases`. `false`: the queue is full.
     pub fn push(&mut self, run: QueuedRun, db: u8, args: Args<'_>, databases: u8) -> bool {

@@ -29,9 +29,9 @@ impl Fixture {
 
     /// The messages that a client received since the last call, without protocol characters.
     fn received(&self, session: &Session) -> String {
-        let mut out = bytes::BytesMut::new();
+        let mut out = shard::Replies::default();
         session.client.mailbox(&self.settings).take(&mut out, usize::MAX);
-        let text = String::from_utf8_lossy(&out).into_owned();
+        let text = String::from_utf8_lossy(&out.joined()).into_owned();
         let is_word = |line: &&str| !line.starts_with(['$', '*', '>']);
         text.lines().filter(is_word).collect::<Vec<_>>().join(" ")
     }

@@ -326,7 +326,10 @@ async fn run(
     let storage = Storage::simulated(log, &serve::storage_options(&config), None);
     let storage = storage?.at(site, None);
     handle.borrow_mut().storage = Some(storage.clone());
-    let (node, groups) = serve::start(config, sockets.bound, storage, Default::default()).await?;
+    let host = Arc::new(ringfort::node::Host::with_modelled_memory());
+    let surroundings =
+        serve::Surroundings { host, supervisor: Default::default(), metrics: Default::default() };
+    let (node, groups) = serve::start(config, sockets.bound, storage, surroundings).await?;
     // All files have been read by now, so later reads must not fail.
     log.fail_read(None);
     node.shard.run_scripts_in_lockstep();

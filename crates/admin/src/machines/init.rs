@@ -82,7 +82,9 @@ pub(crate) async fn run(args: &AdminArgs, init: &InitArgs) -> Result<()> {
     if let Some(copies) = &copies {
         copies::restore(args, init, copies, &founder).await?;
     }
-    report_protection(&first_survey(&founder, &wire).await?, !password.is_empty())?;
+    let survey = first_survey(&founder, &wire).await?;
+    report_memory(&survey);
+    report_protection(&survey, !password.is_empty())?;
     let (shards, replicas) = (counted(init.shards, "shard"), counted(init.replicas, "replica"));
     let redirects =
         if standalone.is_some() || fleet.settings.contains_key(Id::SingleRedis.row().name) {
@@ -117,6 +119,19 @@ fn settings(init: &InitArgs) -> Result<BTreeMap<String, String>> {
         named.insert(Id::SingleRedis.row().name.into(), "yes".into());
     }
     Ok(named)
+}
+
+/// Warns of each machine whose memory does not fit its `maxmemory`.
+fn report_memory(survey: &Survey) {
+    let warnings = survey
+        .nodes
+        .iter()
+        .filter_map(|node| Some((&node.peer.host, &node.answer.as_ref().ok()?.memory_warning)));
+    for (host, warning) in
+        std::collections::BTreeSet::from_iter(warnings.filter(|(_, it)| !it.is_empty()))
+    {
+        eprintln!("warning: the machine at {host} {warning}");
+    }
 }
 
 /// Says what the nodes ask of those who connect. Fails if one lacks the password that was given.

@@ -13,7 +13,6 @@ use crate::command::{Args, Flags, Group, Run, lookup};
 use crate::entry::EntryWriter;
 use crate::expired::expired_len;
 use crate::keyspace::{Call, Clock, Keyspace};
-use crate::long_work::LongWork;
 use crate::once::{KEPT_REPLIES, reply_codec};
 use crate::packed::Packed;
 use crate::script::Draft;
@@ -28,16 +27,25 @@ const PROBES_MAX: u32 = 64;
 pub struct PartDraft {
     base: Arc<Keyspace>,
     draft: Draft,
+    replies_bytes_max: usize,
+    wanted_bytes: usize,
 }
 
 impl PartDraft {
     /// A draft of this keyspace; [`PartDraft::begin`] comes first.
     pub fn new(base: Arc<Keyspace>) -> PartDraft {
-        PartDraft { draft: Draft::new(base.clone()), base }
+        PartDraft {
+            draft: Draft::new(base.clone()),
+            base,
+            replies_bytes_max: usize::MAX,
+            wanted_bytes: 0,
+        }
     }
 
     /// Starts again without any changes. The data may grow by `room_bytes`.
     pub fn begin(&mut self, clock: Clock, room_bytes: Option<i64>) {
+        (self.replies_bytes_max, self.wanted_bytes) = (usize::MAX, 0);
+        self.draft.read_bytes_max = usize::MAX;
         self.draft.overlay().fix_write_time(None);
         self.draft.begin(clock, room_bytes, &crate::entry::EntriesInFlight::default());
     }
@@ -83,7 +91,25 @@ impl PartDraft {
 
     /// Runs a part, and appends its reply for [`decode_replies`]. Fails if it is no valid part.
     pub fn run(&mut self, db: u8, args: Args<'_>, out: &mut Vec<u8>) -> Result<(), &'static str> {
-        self.call(db, args, &mut |reply| reply_codec::put(&reply, out))
+        let (room, mut wanted) = (self.replies_bytes_max.saturating_sub(out.len()), 0);
+        self.draft.read_bytes_max = room;
+        self.call(db, args, &mut |reply| match reply.size().bytes() {
+            bytes if bytes > room => wanted = bytes,
+            _ => reply_codec::put(&reply, out),
+        })?;
+        let wanted = wanted.max(std::mem::take(&mut self.draft.wanted_bytes));
+        self.wanted_bytes = if wanted > 0 { out.len() + wanted } else { 0 };
+        if wanted > 0 { Err("replies that are too long") } else { Ok(()) }
+    }
+
+    /// Lets [`PartDraft::run`] fail if its buffer would exceed about this size, until the draft begins again.
+    pub fn limit_replies(&mut self, bytes_max: usize) {
+        self.replies_bytes_max = bytes_max;
+    }
+
+    /// The limit that the last part would have needed, if it has failed for that.
+    pub fn wanted_bytes(&self) -> Option<usize> {
+        (self.wanted_bytes > 0).then_some(self.wanted_bytes)
     }
 
     /// How many of so many `clients` would find something by one of the [`probes`](super::probes), one after the other,
@@ -148,7 +174,7 @@ impl PartDraft {
             false => 0,
         };
         let mut is_null = false;
-        self.base.long_work.run(LongWork::Write, bytes, || {
+        self.base.long_work.run(bytes, || {
             self.draft.call(&call, &mut |answer| {
                 is_null = answer.is_null();
                 reply(answer);

@@ -29,6 +29,7 @@ const EXPORT: Command = Command {
         arity: 3,
         keys: Keys::FIRST,
         args: &[Arg::key("key"), Arg::new("bytes", ArgKind::Integer)],
+        flags: READ.flags.and(Flags::COPIES),
         ..READ
     },
     run: Run::Read(export),

@@ -96,6 +96,11 @@ impl Flags {
     pub const MONITORS: Flags = Flags(1 << 40);
     /// Not in Redis: may name another client after REDIRECT (CLIENT TRACKING).
     pub const NAMES_LISTENER: Flags = Flags(1 << 41);
+    /// Not in Redis: a read whose time does not follow the size of its keys, and whose handler takes what its reply
+    /// needs from its room (LRANGE, KEYS).
+    pub const GATHERS: Flags = Flags(1 << 42);
+    /// Not in Redis: a read that needs memory in proportion to its keys, whatever it returns (SORT_RO, DUMP).
+    pub const COPIES: Flags = Flags(1 << 43);
 
     /// The union of both.
     pub const fn and(self, other: Flags) -> Flags {

@@ -22,7 +22,7 @@ pub(super) const DUMP: Command = Command {
         summary: "Returns the value at a key in serialized form, for RESTORE here or in Redis.",
         arity: 2,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::COPIES),
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output"],
         ..Spec::BASE

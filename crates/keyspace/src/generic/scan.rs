@@ -10,6 +10,7 @@ use crate::command::{
     Arg, ArgKind, Args, Command, Coverage, DatabaseCommand, Flags, Group, Keys, Run, Spec,
 };
 use crate::glob;
+use crate::room::VISIT_BYTES;
 use crate::scan_options::{self, ScanOptions};
 use crate::slot_ranges::{EVERY_SLOT, SlotRange};
 
@@ -22,7 +23,7 @@ pub(super) const KEYS: Command = Command {
         summary: "Returns every key that matches a pattern.",
         arity: 2,
         keys: Keys::None,
-        flags: Flags::READONLY.and(Flags::DANGEROUS).and(Flags::KEYLESS_DATA),
+        flags: Flags::READONLY.and(Flags::DANGEROUS).and(Flags::KEYLESS_DATA).and(Flags::GATHERS),
         args: &[Arg::new("pattern", ArgKind::Pattern)],
         coverage: Coverage::Database(DatabaseCommand::Keys),
         tips: &["request_policy:all_shards", "nondeterministic_output_order"],
@@ -41,6 +42,9 @@ pub(super) fn matching_keys<'v>(
     within: &[SlotRange],
     pattern: &[u8],
 ) -> Reply<'v> {
+    if !view.taken.has_time(view.len().saturating_mul(VISIT_BYTES)) {
+        return Reply::Null;
+    }
     let everything = glob::is_everything(pattern);
     let (mut found, mut matched) = (Vec::new(), Ok(true));
     view.scan_within(within, 0, usize::MAX, &mut |key, _| {
@@ -48,9 +52,12 @@ pub(super) fn matching_keys<'v>(
             matched = glob::matches_within(pattern, key, view.budget());
         }
         if matched == Ok(true) {
-            found.push(Reply::Bulk(Cow::Owned(key.to_vec())));
+            view.taken.push(&mut found, Reply::Bulk(Cow::Owned(key.to_vec())));
         }
     });
+    if everything {
+        view.taken.expect(found.len(), view.len());
+    }
     matched.map_or_else(Reply::from, |_| Reply::Array(found))
 }
 
@@ -63,7 +70,7 @@ pub(super) const RANDOMKEY: Command = Command {
         summary: "Returns a random key of the database.",
         arity: 1,
         keys: Keys::None,
-        flags: Flags::READONLY.and(Flags::KEYLESS_DATA),
+        flags: Flags::READONLY.and(Flags::KEYLESS_DATA).and(Flags::GATHERS),
         args: &[],
         coverage: Coverage::Database(DatabaseCommand::RandomKey),
         tips: &["request_policy:all_shards", "response_policy:special", "nondeterministic_output"],
@@ -85,7 +92,7 @@ pub(super) const SCAN: Command = Command {
         summary: "Iterates over the keys of the database.",
         arity: -2,
         keys: Keys::None,
-        flags: Flags::READONLY.and(Flags::KEYLESS_DATA),
+        flags: Flags::READONLY.and(Flags::KEYLESS_DATA).and(Flags::GATHERS),
         args: &[
             Arg::new("cursor", ArgKind::Integer),
             Arg::new("pattern", ArgKind::Pattern).after("MATCH").optional(),
@@ -112,9 +119,9 @@ pub(super) fn scan_step<'v>(
     let cursor = scan_options::cursor(args[0])?;
     let options = ScanOptions::of_keys(&args[1..])?;
     let mut found = Vec::new();
-    let next = view.scan_within(within, cursor, options.count, &mut |key, value| {
+    let next = view.scan_within(within, cursor, options.count_within(view), &mut |key, value| {
         if options.admits(key, view.budget()) && options.admits_kind(value.kind().name()) {
-            found.push(Reply::Bulk(Cow::Owned(key.to_vec())));
+            view.taken.push(&mut found, Reply::Bulk(Cow::Owned(key.to_vec())));
         }
     });
     options.answer(next, found)

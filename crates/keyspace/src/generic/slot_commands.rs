@@ -19,7 +19,7 @@ pub(crate) static SLOT_COMMANDS: &[Command] = &[
             complexity: "O(1) for each slot",
             summary: "Returns the number of keys in some slots.",
             arity: 2,
-            flags: READ,
+            flags: READ.and(Flags::GATHERS),
             args: &[SLOTS],
             ..BASE
         },
@@ -48,7 +48,7 @@ pub(crate) static SLOT_COMMANDS: &[Command] = &[
             complexity: "O(N) for N keys in the slots",
             summary: "Returns the keys of some slots that match a pattern.",
             arity: 3,
-            flags: READ,
+            flags: READ.and(Flags::GATHERS),
             args: &[SLOTS, Arg::new("pattern", ArgKind::Pattern)],
             ..BASE
         },
@@ -60,7 +60,7 @@ pub(crate) static SLOT_COMMANDS: &[Command] = &[
             complexity: "O(1) for each call, O(N) for an iteration over N keys",
             summary: "Iterates over the keys of some slots.",
             arity: -3,
-            flags: READ,
+            flags: READ.and(Flags::GATHERS),
             args: &[
                 SLOTS,
                 Arg::new("cursor", ArgKind::Integer),

@@ -19,7 +19,7 @@ pub(super) const GEODIST: Command = Command {
         summary: "Returns the distance between two members.",
         arity: -4,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[
             Arg::key("key"),
             Arg::new("member1", ArgKind::String),
@@ -53,7 +53,7 @@ pub(super) const GEOHASH: Command = Command {
         summary: "Returns members' positions as geohashes of 11 characters.",
         arity: -2,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[Arg::key("key"), Arg::new("member", ArgKind::String).optional().multiple()],
         ..Spec::BASE
     },
@@ -72,7 +72,7 @@ pub(super) const GEOPOS: Command = Command {
         summary: "Returns members' longitudes and latitudes.",
         arity: -2,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[Arg::key("key"), Arg::new("member", ArgKind::String).optional().multiple()],
         ..Spec::BASE
     },

@@ -9,6 +9,7 @@ use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec, level,
 };
 use crate::members::ScanStep;
+use crate::room::Weighed;
 use crate::scan_options::{self, ScanOptions};
 use crate::string::values_reply;
 use crate::value::StringValue;
@@ -144,7 +145,7 @@ pub(super) const HGETALL: Command = Command {
         summary: "Returns every field of a hash with its value.",
         arity: 2,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output_order"],
         ..Spec::BASE
@@ -153,8 +154,7 @@ pub(super) const HGETALL: Command = Command {
 };
 
 fn hgetall<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
-    let pairs = pairs(view, args[1])?;
-    Ok(Reply::Map(pairs.map(|(field, value)| (field.reply(), value.reply())).collect()))
+    gather(view, args[1], |field, value| (field.reply(), value.reply())).map(Reply::Map)
 }
 
 pub(super) const HKEYS: Command = Command {
@@ -166,7 +166,7 @@ pub(super) const HKEYS: Command = Command {
         summary: "Returns every field of a hash.",
         arity: 2,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output_order"],
         ..Spec::BASE
@@ -175,7 +175,7 @@ pub(super) const HKEYS: Command = Command {
 };
 
 fn hkeys<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
-    Ok(Reply::Array(pairs(view, args[1])?.map(|(field, _)| field.reply()).collect()))
+    gather(view, args[1], |field, _| field.reply()).map(Reply::Array)
 }
 
 pub(super) const HVALS: Command = Command {
@@ -187,7 +187,7 @@ pub(super) const HVALS: Command = Command {
         summary: "Returns the values of all fields of a hash.",
         arity: 2,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output_order"],
         ..Spec::BASE
@@ -196,16 +196,20 @@ pub(super) const HVALS: Command = Command {
 };
 
 fn hvals<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
-    Ok(Reply::Array(pairs(view, args[1])?.map(|(_, value)| value.reply()).collect()))
+    gather(view, args[1], |_, value| value.reply()).map(Reply::Array)
 }
 
-/// All fields with their values; none if there is no such key.
-fn pairs<'v>(
+/// An element for each field with its value; none if there is no such key.
+fn gather<'v, T: Weighed>(
     view: &'v View<'_>,
     key: &[u8],
-) -> Result<impl Iterator<Item = (StringValue<'v>, StringValue<'v>)> + use<'v>, Reply<'static>> {
-    let now_ms = view.now_ms();
-    Ok(view.data::<Hash>(key)?.into_iter().flat_map(move |hash| hash.iter(now_ms)))
+    element: impl Fn(StringValue<'v>, StringValue<'v>) -> T,
+) -> Result<Vec<T>, Reply<'static>> {
+    let (Some(hash), now_ms) = (view.data::<Hash>(key)?, view.now_ms()) else {
+        return Ok(Vec::new());
+    };
+    let elements = hash.iter(now_ms).map(|(field, value)| element(field, value));
+    Ok(view.taken.gather(hash.len(now_ms), elements))
 }
 
 /// The option of HSCAN for only the fields' names.
@@ -220,7 +224,7 @@ pub(super) const HSCAN: Command = Command {
         summary: "Iterates over the fields of a hash and their values.",
         arity: -3,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[
             scan_options::KEY,
             scan_options::CURSOR,
@@ -244,12 +248,12 @@ fn hscan<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     };
     let options = ScanOptions::of_pairs(&args[3..], NOVALUES)?;
     let mut found = Vec::new();
-    let step = ScanStep { cursor, count: options.count, now_ms: view.now_ms() };
+    let step = ScanStep { cursor, count: options.count_within(view), now_ms: view.now_ms() };
     let next = hash.scan(step, &mut |field, value| {
         if options.admits(field.as_bytes(&mut itoa::Buffer::new()), view.budget()) {
-            found.push(field.reply());
+            view.taken.push(&mut found, field.reply());
             if !options.names_only {
-                found.push(value.reply());
+                view.taken.push(&mut found, value.reply());
             }
         }
     });

@@ -3,8 +3,11 @@
 //! Each becomes internal commands. A draft of one shard runs them itself. That of a coordinator sends them to every
 //! shard, and gets an array of their replies.
 
+use std::time::{Duration, Instant};
+
+use base::level;
 use resp::{Protocol, Reply};
-use search::{Budget, Change, Definitions, Error, Joined, KeyType, Part, Request, Round};
+use search::{Budget, Change, Definitions, Error, Joined, KeyType, Moment, Part, Request, Round};
 
 use crate::command::{Args, Flags, lookup};
 use crate::json;
@@ -19,11 +22,18 @@ const NO_PERMISSION: &str =
 
 type Answer<T = Reply<'static>> = Result<T, Reply<'static>>;
 
-/// Runs a command of the group Search.
+/// In place of the reply to a search in a transaction, followed by the number of its [`Moment`]. The client's node runs
+/// the search, and no client sees this.
+pub const LATER_SEARCH: &str = "LATERSEARCH ";
+
+/// The searches of one draft are not even tried after this time.
+const SEARCHING_MAX: Duration = Duration::from_millis(50);
+
+/// Runs a command of the group Search in a database. `may_defer`: its reply may be [`LATER_SEARCH`].
 pub(crate) fn run_on_draft(
     draft: &mut Draft,
     host: &dyn ScriptHost,
-    db: u8,
+    (db, may_defer): (u8, bool),
     args: Args<'_>,
 ) -> Reply<'static> {
     let spec = &lookup(args).expect("the caller has found it").spec;
@@ -34,7 +44,7 @@ pub(crate) fn run_on_draft(
             Err(Error::from("ERR a cursor cannot be read in a transaction or a script").into())
         }
         true => drafting.change(args),
-        false => drafting.search(args),
+        false => drafting.search(args, may_defer),
     };
     answer.unwrap_or_else(|error| error)
 }
@@ -76,7 +86,7 @@ impl Drafting<'_> {
         Ok(parts.into_iter().filter_map(Part::into_definitions).collect())
     }
 
-    fn search(&mut self, args: Args<'_>) -> Answer {
+    fn search(&mut self, args: Args<'_>, may_defer: bool) -> Answer {
         let request = Request::parse(args)?;
         if request.has_cursor() {
             return Err(Reply::error(
@@ -84,17 +94,39 @@ impl Drafting<'_> {
             ));
         }
         let mut round = Round::new(self.draft.shards_state().is_some());
-        let (may_access, budget) = (self.may_access, Budget::full());
+        let may_access = self.may_access;
         let may_read = |prefix: &[u8]| may_access(prefix, false);
         if let Some(lookup) = request.definition_lookup(&may_read) {
             for definitions in self.definitions(&lookup)? {
                 request.authorize(self.db, &definitions, &may_read)?;
             }
         }
+        let is_query = request.index().is_some() && !request.accepts_unfinished();
+        if !(may_defer && is_query && self.draft.overlay().level() >= level::HEALTH) {
+            return self.rounds(&request, round, args);
+        }
+        if self.draft.searches_since.get_or_insert_with(Instant::now).elapsed() < SEARCHING_MAX {
+            round.moment = Moment::Briefly;
+            match self.rounds(&request, round.clone(), args) {
+                Err(Reply::Error(text)) if Error::of_text(&text) == Error::TooLong => {}
+                answer => return answer,
+            }
+        }
+        let number = base::random::random_u64();
+        round.moment = Moment::Keep(number);
+        self.parts(&round, args)?;
+        Ok(Reply::Error(format!("{LATER_SEARCH}{number}").into()))
+    }
+
+    fn rounds(&mut self, request: &Request<'_>, mut round: Round, args: Args<'_>) -> Answer {
+        let may_access = self.may_access;
+        let may_read = |prefix: &[u8]| may_access(prefix, false);
         for _ in 0..ROUNDS_MAX {
             let parts = self.parts(&round, args)?;
+            let budget =
+                if round.moment == Moment::Briefly { Budget::brief() } else { Budget::full() };
             let join = |parts, protocol| {
-                search::join(&request, (&round, parts), protocol, &may_read, &budget)
+                search::join(request, (&round, parts), protocol, &may_read, &budget)
             };
             // A script chooses its protocol later.
             match join(parts.clone(), Protocol::Resp2)? {

@@ -3,16 +3,19 @@
 //! Two kinds of work are left to it. The keys that writes have noted are few, and are all indexed in one step. The keys
 //! of whole slots, after the index was created or slots were replaced, are indexed in many steps. Searches wait for
 //! both.
+//!
+//! An index that outgrows its [`IndexLimit`](super::IndexLimit) is replaced by an empty one that says so. It is built
+//! again when there is more room.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, MutexGuard};
 use search::{Definition, Error, Index, Record, SlotSet, Statistics, Store};
 
-use super::notes::Notes;
+use super::notes::{BYPASSED_WEIGHT_MAX, Notes};
 use super::records::{Stored, is_of_type};
 use crate::keyspace::Keyspace;
 use crate::packed::Packed;
@@ -25,6 +28,14 @@ const STEP_WEIGHT: usize = 1 << 20;
 /// The same for a search on a thread for which others wait, and how long that waits for the index's lock.
 const QUICK_WEIGHT: usize = 64 << 10;
 const QUICK_WAIT: Duration = Duration::from_millis(2);
+
+/// How long other steps keep new queries out, so that those which run can end, and how often they look.
+const PINNED_WAIT: Duration = Duration::from_millis(20);
+const ADOPTION_WAIT: Duration = Duration::from_secs(10);
+const PINNED_POLL: Duration = Duration::from_micros(200);
+
+/// An index that has failed is built again when its room has grown, or the keys have shrunk, by this share.
+const CHANGE_ONE_IN: usize = 32;
 
 /// What it costs to look at a key, and to index one, beside its bytes.
 const LOOK_WEIGHT: usize = 4;
@@ -40,7 +51,10 @@ pub struct LiveIndex {
     definition: Arc<Definition>,
     /// Its database's place in storage, which SWAPDB does not change.
     stored: u8,
-    built: RwLock<Built>,
+    /// Locked during a step. A query has a clone, and no step is made while any does.
+    built: Mutex<Arc<Built>>,
+    /// Counts how often the queries that run were told to end.
+    pub(super) interruptions: AtomicUsize,
     pub(super) notes: Mutex<Notes>,
     /// As of the last step.
     statistics: Mutex<Statistics>,
@@ -59,16 +73,37 @@ pub(super) struct Built {
     doubtful: Vec<Box<[u8]>>,
     /// Counts that work.
     pub(super) progress: u64,
+    /// If it did not fit: the room that it had, and the size of the keys then.
+    failure: Option<(usize, usize)>,
+}
+
+/// Keys with their values; `None`: deleted.
+type LaterKeys = Vec<(Box<[u8]>, Option<Packed>)>;
+
+/// An index for a query, and what it lacks.
+pub(super) struct Pinned {
+    pub(super) built: Arc<Built>,
+    /// The keys that were written since its last step, as they are now.
+    pub(super) later: LaterKeys,
 }
 
 impl Built {
+    fn new(index: Index, scans: bool) -> Built {
+        let mut unscanned = SlotSet::default();
+        if scans {
+            unscanned.insert_range(0, SLOTS - 1);
+        }
+        Built { index, unscanned, next_hash: 0, doubtful: Vec::new(), progress: 0, failure: None }
+    }
+
     /// The slots that it lacks, and at least 1 while any work on slots is left.
     pub(super) fn unscanned_slots(&self) -> u64 {
         (self.unscanned.count() as u64).max((!self.doubtful.is_empty()).into())
     }
 
+    /// Whether no work on slots is left, also because it has failed.
     pub(super) fn is_whole(&self) -> bool {
-        self.doubtful.is_empty() && self.unscanned.first().is_none()
+        self.failure.is_some() || (self.doubtful.is_empty() && self.unscanned.first().is_none())
     }
 }
 
@@ -80,24 +115,15 @@ impl LiveIndex {
         stored: u8,
         scans: bool,
     ) -> LiveIndex {
-        let mut unscanned = SlotSet::default();
-        if scans {
-            unscanned.insert_range(0, SLOTS - 1);
-        }
+        let built = Built::new(Index::new(definition.clone()), scans);
         let mut statistics = Statistics::default();
-        statistics.unscanned_slots = unscanned.count() as u64;
-        let built = Built {
-            index: Index::new(definition.clone()),
-            unscanned,
-            next_hash: 0,
-            doubtful: Vec::new(),
-            progress: 0,
-        };
+        statistics.unscanned_slots = built.unscanned_slots();
         LiveIndex {
             name: name.into(),
             definition,
             stored,
-            built: RwLock::new(built),
+            built: Mutex::new(Arc::new(built)),
+            interruptions: AtomicUsize::new(0),
             notes: Mutex::default(),
             statistics: Mutex::new(statistics),
             bytes: AtomicUsize::new(0),
@@ -147,52 +173,118 @@ impl LiveIndex {
         keyspace.indexes.outdated_bytes.fetch_sub(outdated_bytes, Ordering::Relaxed);
     }
 
-    /// Makes one step. Returns whether the index then has all keys.
+    /// Makes one step, unless queries run. Returns whether another one should follow at once.
     pub fn catch_up(&self, keyspace: &Keyspace) -> bool {
-        self.current(keyspace, false).is_some_and(|built| built.is_whole())
+        let mut built = self.built.lock();
+        if !self.needs_step(keyspace, &built) {
+            return false;
+        }
+        let Some(built) = unpinned(&mut built, PINNED_WAIT) else { return false };
+        let before = built.progress;
+        self.step(keyspace, built, STEP_WEIGHT);
+        !built.is_whole() && built.progress != before
+    }
+
+    /// Whether it has all keys, but for those that were just written.
+    pub fn is_built(&self) -> bool {
+        self.statistics.lock().unscanned_slots == 0
     }
 
     /// Indexes the noted keys if there are too many.
     pub(super) fn relieve(&self, keyspace: &Keyspace) {
-        if self.notes.lock().is_full() {
-            self.step(keyspace, &mut self.built.write(), 0);
+        if !self.notes.lock().is_full() {
+            return;
+        }
+        if let Some(built) =
+            self.built.try_lock_for(QUICK_WAIT).as_mut().and_then(|it| Arc::get_mut(it))
+        {
+            return self.step(keyspace, built, 0);
+        }
+        if self.notes.lock().weight > 2 * BYPASSED_WEIGHT_MAX {
+            self.interruptions.fetch_add(1, Ordering::Relaxed);
+            keyspace.indexes.moments.drop_those_of(self);
+            // Another step may be under way, which limits the notes only if writes wait for it.
+            if let Some(built) = unpinned(&mut self.built.lock(), QUICK_WAIT) {
+                self.step(keyspace, built, 0);
+            }
         }
     }
 
     /// The index with all writes that have ended, after a step if it needs one. Whole slots may still be missing.
-    /// `None`: the caller `is_quick`, and that would take long.
-    pub(super) fn current(
-        &self,
-        keyspace: &Keyspace,
-        is_quick: bool,
-    ) -> Option<RwLockReadGuard<'_, Built>> {
-        let built = if is_quick { self.built.try_read_for(QUICK_WAIT)? } else { self.built.read() };
-        let notes = self.notes.lock();
-        if notes.is_empty() && built.is_whole() {
-            return Some(built);
-        } else if is_quick && notes.weight > QUICK_WEIGHT {
-            return None;
+    /// `None`: it may not wait, and that would take long.
+    pub(super) fn current(&self, keyspace: &Keyspace, may_wait: bool) -> Option<Pinned> {
+        loop {
+            let mut built =
+                if may_wait { self.built.lock() } else { self.built.try_lock_for(QUICK_WAIT)? };
+            let pinned = |built: &Arc<Built>, later| Some(Pinned { built: built.clone(), later });
+            if !self.needs_step(keyspace, &built) {
+                return pinned(&built, Vec::new());
+            } else if !may_wait && self.notes.lock().weight > QUICK_WEIGHT {
+                return None;
+            } else if let Some(own) = Arc::get_mut(&mut built) {
+                self.step(keyspace, own, if may_wait { STEP_WEIGHT } else { QUICK_WEIGHT });
+                return pinned(&built, Vec::new());
+            } else if let Some(later) = self.later_keys(keyspace) {
+                return pinned(&built, later);
+            }
+            drop(built);
+            may_wait.then(|| std::thread::sleep(QUICK_WAIT))?;
+            keyspace.indexes.moments.expire();
         }
-        drop((notes, built));
-        let mut built =
-            if is_quick { self.built.try_write_for(QUICK_WAIT)? } else { self.built.write() };
-        self.step(keyspace, &mut built, if is_quick { QUICK_WEIGHT } else { STEP_WEIGHT });
-        Some(RwLockWriteGuard::downgrade(built))
+    }
+
+    fn needs_step(&self, keyspace: &Keyspace, built: &Built) -> bool {
+        !(self.notes.lock().is_empty() && built.is_whole()) || may_fit_now(keyspace, built)
+    }
+
+    /// The noted keys between two writes; `None`: they are too many, or whole slots.
+    fn later_keys(&self, keyspace: &Keyspace) -> Option<LaterKeys> {
+        let _between_writes = keyspace.writer_when_free();
+        let notes = self.notes.lock();
+        (notes.replaced.is_none() && notes.weight <= BYPASSED_WEIGHT_MAX).then_some(())?;
+        let keys: Vec<Box<[u8]>> = notes.changed.keys().cloned().collect();
+        drop(notes);
+        let with_value = |key: Box<[u8]>| {
+            let data = self.lock_slot(keyspace, slot_of(&key));
+            let packed = data.as_ref().and_then(|data| data.get(keyspace.hashed(&key)));
+            let packed = packed.filter(|it| is_of_type(it, &self.definition)).cloned();
+            (key, packed)
+        };
+        Some(keys.into_iter().map(with_value).collect())
+    }
+
+    /// Whether it had slots to scan after its last step.
+    pub(super) fn is_unfinished(&self) -> bool {
+        self.statistics.lock().unscanned_slots > 0
+    }
+
+    /// Whether whole slots were replaced since its last step.
+    pub(super) fn has_replaced_slots(&self) -> bool {
+        self.notes.lock().replaced.is_some()
     }
 
     /// Notes are taken last: a scan reads each slot at another moment, and they make up the difference.
     fn step(&self, keyspace: &Keyspace, built: &mut Built, mut weight_left: usize) {
-        let mut renewed_bytes = 0;
+        let (limit, bytes_before, mut renewed_bytes) = (keyspace.indexes.limit(), self.bytes(), 0);
+        if may_fit_now(keyspace, built) {
+            *built = Built::new(Index::new(self.definition.clone()), true);
+        }
+        let awaits_eviction = limit.evicts && keyspace.data_bytes() > limit.data_bytes;
         loop {
-            self.work_on_slots(keyspace, built, &mut weight_left);
+            if built.failure.is_none() && !awaits_eviction {
+                self.work_on_slots(keyspace, built, &mut weight_left);
+            }
             let Notes { changed, replaced, outdated_bytes, .. } = {
                 let _between_writes = keyspace.writer_when_free();
                 let mut notes = self.notes.lock();
                 let rest = Notes { is_retired: notes.is_retired, ..Notes::default() };
                 std::mem::replace(&mut *notes, rest)
             };
-            changed.into_keys().for_each(|key| _ = self.refresh(keyspace, &mut built.index, &key));
             renewed_bytes += outdated_bytes;
+            if built.failure.is_some() {
+                break;
+            }
+            changed.into_keys().for_each(|key| _ = self.refresh(keyspace, &mut built.index, &key));
             let Some(replaced) = replaced else { break };
             built.doubtful.extend(built.index.take_slots(&replaced));
             built.unscanned.add(&replaced);
@@ -205,6 +297,14 @@ impl LiveIndex {
         self.publish(built);
         keyspace.indexes.count_bytes();
         keyspace.indexes.outdated_bytes.fetch_sub(renewed_bytes, Ordering::Release);
+        let excess = keyspace.data_bytes().saturating_sub(limit.data_bytes);
+        if excess > 0 && !limit.evicts && self.bytes() > bytes_before {
+            let failure = Some((self.bytes().saturating_sub(excess), keyspace.stored_bytes()));
+            *built =
+                Built { failure, ..Built::new(Index::too_large(self.definition.clone()), true) };
+            self.publish(built);
+            keyspace.indexes.count_bytes();
+        }
     }
 
     fn publish(&self, built: &Built) {
@@ -292,16 +392,47 @@ impl LiveIndex {
     }
 }
 
+/// The index for changes, once its queries have ended; `None`: that takes longer than `wait_max`.
+fn unpinned(built: &mut Arc<Built>, wait_max: Duration) -> Option<&mut Built> {
+    let began = Instant::now();
+    while Arc::strong_count(built) > 1 && began.elapsed() < wait_max {
+        std::thread::sleep(PINNED_POLL);
+    }
+    Arc::get_mut(built)
+}
+
+/// Whether an index has failed, and much has changed since.
+fn may_fit_now(keyspace: &Keyspace, built: &Built) -> bool {
+    built.failure.is_some_and(|(had_bytes, stored_bytes)| {
+        let room = keyspace.indexes.limit().data_bytes.saturating_sub(keyspace.data_bytes());
+        room > had_bytes + had_bytes / CHANGE_ONE_IN + STEP_WEIGHT
+            || keyspace.stored_bytes() < stored_bytes - stored_bytes / CHANGE_ONE_IN
+    })
+}
+
 /// The graphs of its vectors. Only the background task calls these.
 impl LiveIndex {
-    /// Makes one step towards graphs with all vectors; `false`: they have them. Searches go on while it is planned.
+    /// Makes one step towards graphs with all vectors; `false`: they have them, or a slow query runs. Searches go on
+    /// while it is planned.
     pub fn link(&self) -> bool {
-        let planned = self.built.read().index.plan_graph();
-        let Some(change) = planned else { return false };
-        let mut built = self.built.write();
+        let planned = self.pin();
+        let (Some(change), progress) = (planned.index.plan_graph(), planned.progress) else {
+            return false;
+        };
+        drop(planned);
+        let mut built = self.built.lock();
+        let built = unpinned(&mut built, PINNED_WAIT);
+        // After a failure, the plan is for another index.
+        let Some(built) = built.filter(|it| it.failure.is_none() && it.progress >= progress) else {
+            return false;
+        };
         built.index.change_graph(change);
-        self.publish(&built);
+        self.publish(built);
         true
+    }
+
+    fn pin(&self) -> Arc<Built> {
+        self.built.lock().clone()
     }
 
     /// Whether a field has a graph.
@@ -311,24 +442,26 @@ impl LiveIndex {
 
     /// The vectors in its graphs, and how many were ever linked or removed.
     pub fn graph_progress(&self) -> (u64, u64) {
-        self.built.read().index.graph_progress()
+        self.pin().index.graph_progress()
     }
 
     /// Its graphs, for [`LiveIndex::adopt_graphs`].
     pub fn save_graphs(&self) -> Vec<u8> {
-        self.built.read().index.save_graphs()
+        self.pin().index.save_graphs()
     }
 
     /// Takes the links of saved graphs, before [`LiveIndex::link`] is first called. Returns how many vectors they had.
     pub fn adopt_graphs(&self, saved: &[u8]) -> u64 {
-        let mut built = self.built.write();
+        let mut built = self.built.lock();
+        // The first queries after a start have waited for the index, and would be slow without its graphs.
+        let Some(built) = unpinned(&mut built, ADOPTION_WAIT) else { return 0 };
         let adopted = built.index.adopt_graphs(saved);
-        self.publish(&built);
+        self.publish(built);
         adopted
     }
 }
 
-/// The keys of an index at the moment that it shows, for as long as it is locked.
+/// The keys of an index at the moment that it shows, for as long as it is pinned.
 pub(super) struct AtMoment<'m> {
     pub(super) keyspace: &'m Keyspace,
     pub(super) live: &'m LiveIndex,
@@ -349,7 +482,7 @@ impl Store for AtMoment<'_> {
 }
 
 /// Records that are not as the index has them: those of a draft, and hashes with fields that have expired.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Apart(pub(super) BTreeMap<Box<[u8]>, Stored>);
 
 impl Store for Apart {

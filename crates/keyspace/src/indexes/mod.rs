@@ -6,13 +6,15 @@
 //!
 //! Invariants:
 //! - Apply never reads an index. Searches run alone or on a draft, and definitions change by internal commands.
+//! - A query pins the index, and nobody waits for it to end: later queries index the noted keys for themselves.
 //! - Lock order: an index, the writer, a slot, an index's notes.
 //!
 //! `rows` has the commands, `records` shows keys as records, `reading` makes a shard's part of a search, and `drafting`
-//! runs the commands in transactions and scripts.
+//! runs the commands in transactions and scripts. `moments` keeps what a slow search in a transaction has to see.
 
 mod drafting;
 mod live;
+mod moments;
 mod notes;
 mod reading;
 mod records;
@@ -24,14 +26,15 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use search::{Cursors, Definition};
 
+pub use self::drafting::LATER_SEARCH;
 pub(crate) use self::drafting::run_on_draft;
 pub use self::live::LiveIndex;
+use self::moments::Moments;
 pub(crate) use self::notes::Watchers;
 pub use self::reading::QuickSearch;
 pub(crate) use self::reading::{Overlay, part_of_draft};
 pub(crate) use self::rows::{COMMANDS, INTERNAL_COMMANDS, doomed_keys};
 use crate::keyspace::{Keyspace, Writer};
-use crate::long_work::LongWork;
 use crate::packed::Packed;
 
 /// The indexes of a keyspace. None of this is replicated.
@@ -46,12 +49,37 @@ pub(crate) struct Indexes {
     bytes: AtomicUsize,
     /// About the part of it that is for values which writes have replaced or deleted since.
     outdated_bytes: AtomicUsize,
+    /// The part of those that are still being built.
+    unfinished_bytes: AtomicUsize,
     /// The notes of one have reached their limit.
     is_behind: AtomicBool,
     cursors: Mutex<Cursors>,
+    moments: Moments,
+    limit: Mutex<IndexLimit>,
+}
+
+/// The memory for search in one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IndexLimit {
+    /// An index fails if it makes the data and all indexes larger than this.
+    pub data_bytes: usize,
+    /// Keys are evicted at that size, so an index waits instead.
+    pub evicts: bool,
+    /// The rows of all cursors.
+    pub cursors_bytes: usize,
+}
+
+impl Default for IndexLimit {
+    fn default() -> IndexLimit {
+        IndexLimit { data_bytes: usize::MAX, evicts: false, cursors_bytes: usize::MAX }
+    }
 }
 
 impl Indexes {
+    fn limit(&self) -> IndexLimit {
+        *self.limit.lock()
+    }
+
     fn wake(&self) {
         self.wake.get().into_iter().for_each(|wake| wake());
     }
@@ -59,6 +87,8 @@ impl Indexes {
     fn count_bytes(&self) {
         let all = self.all.lock();
         self.bytes.store(all.iter().map(|index| index.bytes()).sum(), Ordering::Relaxed);
+        let unfinished = all.iter().filter(|index| index.is_unfinished());
+        self.unfinished_bytes.store(unfinished.map(|index| index.bytes()).sum(), Ordering::Relaxed);
     }
 
     fn find(&self, definition: &Arc<Definition>, stored: u8) -> Option<Arc<LiveIndex>> {
@@ -72,6 +102,11 @@ impl Keyspace {
     pub fn keep_indexes(&self, wake: impl Fn() + Send + Sync + 'static) {
         let _ = self.indexes.wake.set(Box::new(wake));
         self.follow_definitions(&mut self.writer(), false);
+    }
+
+    /// Sets the memory for search from now on.
+    pub fn set_index_limit(&self, limit: IndexLimit) {
+        *self.indexes.limit.lock() = limit;
     }
 
     /// The indexes that it keeps.
@@ -92,11 +127,12 @@ impl Keyspace {
         !self.indexes.all.lock().is_empty() || !self.indexes.cursors.lock().is_empty()
     }
 
-    /// Frees the indexes that were dropped, which takes long, and the cursors that are idle.
+    /// Frees the indexes that were dropped, which takes long, and the cursors and moments that are idle.
     pub fn free_search_memory(&self, now_ms: u64) {
         let retired = std::mem::take(&mut *self.indexes.retired.lock());
         drop(retired);
         self.indexes.cursors.lock().expire(now_ms);
+        self.indexes.moments.expire();
     }
 
     /// The memory of its indexes.
@@ -112,6 +148,11 @@ impl Keyspace {
         self.index_bytes().saturating_sub(outdated_bytes)
     }
 
+    /// The size of the indexes that are being built. One that does not fit will fail, so no write is refused for it.
+    pub fn unfinished_index_bytes(&self) -> usize {
+        self.indexes.unfinished_bytes.load(Ordering::Relaxed)
+    }
+
     /// Returns a function that estimates what the indexes free when a key of a database is deleted.
     pub(crate) fn index_bytes_per_key(&self) -> impl Fn(u8, &Packed) -> usize {
         let indexes = self.live_indexes();
@@ -122,13 +163,13 @@ impl Keyspace {
     }
 
     /// Call it between entries. If writes have outrun the background task, it indexes them here, which limits the
-    /// notes. That never involves a graph.
+    /// notes. That never involves a graph, and never waits for a query.
     #[inline]
     pub fn relieve_indexes(&self) {
         if self.indexes.is_behind.load(Ordering::Relaxed) {
             self.indexes.is_behind.store(false, Ordering::Relaxed);
             let relieve = || self.live_indexes().iter().for_each(|index| index.relieve(self));
-            self.long_work.run(LongWork::Write, usize::MAX, relieve);
+            self.long_work.run(usize::MAX, relieve);
         }
     }
 

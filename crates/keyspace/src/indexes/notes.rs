@@ -19,6 +19,10 @@ const KEY_WEIGHT: usize = 512;
 /// The weight at which apply indexes the keys itself: at most 16,384 keys, or some tenths of a second.
 const WEIGHT_MAX: usize = 8 << 20;
 
+/// While queries keep the index as it is, later ones index the noted keys for themselves up to this weight. Beyond it
+/// they wait, and at twice as much the earlier ones are interrupted.
+pub(super) const BYPASSED_WEIGHT_MAX: usize = 4 * WEIGHT_MAX;
+
 /// The changes that an index has not seen.
 #[derive(Default)]
 pub(super) struct Notes {

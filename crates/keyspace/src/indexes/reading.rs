@@ -1,18 +1,20 @@
 //! A shard's part of a search: on its keys, on some of its slots, or on a draft.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use resp::{Protocol, Reply};
-use search::{
-    Budget, Definition, Error, Index, Joined, Part, Request, Round, SlotSet, Source, Wait,
-};
+use search::{Budget, Error, Index, Joined, Moment, Part, Request, Round, SlotSet, Source, Wait};
 
-use super::live::{Apart, AtMoment, LiveIndex};
+use super::live::{Apart, AtMoment, Built, LiveIndex, Pinned};
 use super::records::{Stored, is_of_type};
 use crate::command::Args;
+use crate::expired::expired_len;
 use crate::keyspace::Keyspace;
-use crate::long_work::LongWork;
 use crate::packed::{Packed, Value};
+use crate::room::Room;
+use crate::script::Catalog;
 use crate::slot::slot_of;
 use crate::slot_data::is_live;
 
@@ -22,6 +24,12 @@ const STEP_COST: u64 = 30_000_000;
 
 /// What it costs to set a record apart, beside a step for each byte.
 const APART_COST: u64 = 1000;
+
+/// A result is held as rows, encoded, and in the chunks of a reply.
+const COPIES: usize = 3;
+
+/// The memory of a search on its client's thread.
+const INLINE_BYTES_MAX: usize = 4 << 20;
 
 /// The keys in which a draft differs from its base.
 pub(crate) struct Overlay<'o> {
@@ -40,13 +48,17 @@ pub(super) struct Reading<'r> {
     /// `None`: all.
     pub(super) slots: Option<SlotSet>,
     pub(super) now_ms: u64,
-    /// It runs on a thread for which others wait, and fails rather than take long.
-    pub(super) is_quick: bool,
+    pub(super) room: Room,
+    /// Its thread can wait for a step of the index.
+    pub(super) may_wait: bool,
 }
 
 impl Reading<'_> {
     pub(super) fn part(&self, db: u8, may_read: &dyn Fn(&[u8]) -> bool) -> search::Result<Part> {
         let (keyspace, version) = (self.keyspace, self.keyspace.map_version());
+        if let Moment::Kept(number) = self.round.moment {
+            return keyspace.indexes.moments.with(number, |seen| self.answer(seen));
+        }
         let catalog = keyspace.catalog();
         let Some(name) = self.request.index() else {
             return Ok(self.request.part_of_definitions(db, catalog.definitions()));
@@ -58,51 +70,113 @@ impl Reading<'_> {
             keyspace.indexes.find(definition, keyspace.stored_at(db)).ok_or(Error::Interrupted)?;
         // Read first: the index then shows at least the entry that had this time.
         let log_ms = keyspace.last_now_ms();
-        let built = live.current(keyspace, self.is_quick).ok_or(Error::TooLong)?;
+        let pinned = live.current(keyspace, self.may_wait).ok_or(Error::TooLong)?;
         let now_ms = if self.round.is_settled { log_ms } else { self.now_ms.max(log_ms) };
         if live.is_retired() || keyspace.map_version() != version {
             return Err(Error::Interrupted);
-        } else if !built.is_whole() && !self.request.accepts_unfinished() {
-            return Ok(Part::wait(Wait::Building(built.progress)));
-        } else if expires_between(&built.index, log_ms, now_ms) {
+        } else if !pinned.built.is_whole() && !self.request.accepts_unfinished() {
+            return Ok(Part::wait(Wait::Building(pinned.built.progress)));
+        } else if expires_between(&pinned, log_ms, now_ms) {
             return Ok(Part::wait(Wait::Unsettled));
         }
-        let budget = if self.is_quick { Budget::quick() } else { Budget::full() };
-        let (store, mut apart) = (AtMoment { keyspace, live: &live }, Apart::default());
-        let mut view = search::View::new(&built.index, &store);
-        self.slots.iter().for_each(|slots| view.keep_slots(slots));
-        set_expired_apart((&built.index, &store), now_ms, (&mut view, &mut apart), &budget)?;
-        apart
-            .0
-            .retain(|key, _| self.slots.as_ref().is_none_or(|slots| slots.contains(slot_of(key))));
-        let source = Source {
-            definitions: catalog.definitions(),
-            name,
-            views: &[],
-            unscanned_slots: built.unscanned_slots(),
+        self.answer(&Seen::of(live, pinned, (catalog.clone(), name), now_ms))
+    }
+
+    fn budget(&self, live: &Arc<LiveIndex>) -> Budget {
+        let budget = match self.round.moment {
+            _ if self.room.is_quick => Budget::quick(),
+            Moment::Briefly => Budget::brief(),
+            _ => Budget::full(),
         };
-        answer(self, source, (definition, view, &apart), &budget)
+        let (live, is_abandoned) = (live.clone(), self.room.is_abandoned.clone());
+        let before = live.interruptions.load(Ordering::Relaxed);
+        budget.within(self.room.bytes / COPIES).until(move || {
+            live.interruptions.load(Ordering::Relaxed) != before
+                || is_abandoned.as_ref().is_some_and(|it| it.load(Ordering::Relaxed))
+        })
+    }
+
+    /// Answers from the index, and from a small one of the records that are set apart.
+    fn answer(&self, seen: &Seen) -> search::Result<Part> {
+        let Seen { live, built, catalog, name, hidden, now_ms, .. } = seen;
+        let (budget, store) = (self.budget(live), AtMoment { keyspace: self.keyspace, live });
+        let (mut view, mut apart) = (search::View::new(&built.index, &store), seen.apart.clone());
+        self.slots.iter().for_each(|slots| view.keep_slots(slots));
+        hidden.iter().for_each(|key| view.hide(key));
+        // Of some only fields have expired.
+        for (_, key) in
+            built.index.expiring(now_ms.saturating_sub(1)).filter(|(_, key)| !hidden.contains(*key))
+        {
+            budget.spend(APART_COST)?;
+            view.hide(key);
+            set_apart(store.packed(key)?, *now_ms, &mut apart);
+        }
+        apart.0.retain(|key, _| self.slots.as_ref().is_none_or(|it| it.contains(slot_of(key))));
+        let mut small = (!apart.0.is_empty()).then(|| Index::new(live.definition().clone()));
+        for (key, record) in &apart.0 {
+            // Otherwise every query would take long while one does. Their number has a limit.
+            if !(self.may_wait && seen.later.contains(key)) {
+                budget.spend(APART_COST + 10 * record.packed.heap_bytes() as u64)?;
+            }
+            small.iter_mut().for_each(|small| small.put(key, slot_of(key), Some(record)));
+        }
+        let small = small.iter().map(|small| search::View::new(small, &apart));
+        let views: Vec<_> = [view].into_iter().chain(small).collect();
+        let (definitions, unscanned_slots) = (catalog.definitions(), built.unscanned_slots());
+        let source = Source { definitions, name, views: &views, unscanned_slots };
+        search::answer(self.request, self.round, &source, &budget)
+    }
+}
+
+/// All that a search sees: an index that stays as it is, and the keys that differ from it.
+pub(super) struct Seen {
+    pub(super) live: Arc<LiveIndex>,
+    built: Arc<Built>,
+    catalog: Arc<Catalog>,
+    /// The index's own name.
+    name: Box<[u8]>,
+    now_ms: u64,
+    /// The keys whose records in the index do not count, and those that do instead.
+    hidden: BTreeSet<Box<[u8]>>,
+    apart: Apart,
+    /// Those of them that the index lacks only because other queries have pinned it.
+    later: BTreeSet<Box<[u8]>>,
+}
+
+impl Seen {
+    fn of(
+        live: Arc<LiveIndex>,
+        Pinned { built, later }: Pinned,
+        (catalog, name): (Arc<Catalog>, &[u8]),
+        now_ms: u64,
+    ) -> Seen {
+        let (mut hidden, mut apart) = (BTreeSet::new(), Apart::default());
+        for (key, packed) in later {
+            packed.into_iter().for_each(|packed| set_apart(packed, now_ms, &mut apart));
+            hidden.insert(key);
+        }
+        Seen {
+            live,
+            built,
+            catalog,
+            name: name.into(),
+            now_ms,
+            later: hidden.clone(),
+            hidden,
+            apart,
+        }
     }
 }
 
 /// Whether a record, or a field of one, has expired by `now_ms` but not by `log_ms`.
-fn expires_between(index: &Index, log_ms: u64, now_ms: u64) -> bool {
-    index.expiring(now_ms.saturating_sub(1)).next_back().is_some_and(|(at_ms, _)| at_ms >= log_ms)
-}
-
-/// Hides the records that have expired, and sets those apart of which only some fields have.
-fn set_expired_apart(
-    (index, store): (&Index, &AtMoment<'_>),
-    now_ms: u64,
-    (view, apart): (&mut search::View<'_>, &mut Apart),
-    budget: &Budget,
-) -> search::Result<()> {
-    for (_, key) in index.expiring(now_ms.saturating_sub(1)) {
-        budget.spend(APART_COST)?;
-        view.hide(key);
-        set_apart(store.packed(key)?, now_ms, apart);
-    }
-    Ok(())
+fn expires_between(Pinned { built, later }: &Pinned, log_ms: u64, now_ms: u64) -> bool {
+    let last = built.index.expiring(now_ms.saturating_sub(1)).next_back();
+    let state = |packed: &Packed, ms| (is_live(packed, ms), expired_len(packed, ms));
+    last.is_some_and(|(at_ms, _)| at_ms >= log_ms)
+        || later
+            .iter()
+            .flat_map(|(_, packed)| packed)
+            .any(|it| state(it, log_ms) != state(it, now_ms))
 }
 
 fn set_apart(packed: Packed, now_ms: u64, apart: &mut Apart) {
@@ -110,25 +184,6 @@ fn set_apart(packed: Packed, now_ms: u64, apart: &mut Apart) {
     if is_live(&packed, now_ms) && !has_no_fields {
         apart.0.insert(packed.key().into(), Stored { packed, now_ms });
     }
-}
-
-/// Answers from a view, and from a small index of the records that are set apart.
-fn answer(
-    reading: &Reading<'_>,
-    source: Source<'_>,
-    (definition, view, apart): (&Arc<Definition>, search::View<'_>, &Apart),
-    budget: &Budget,
-) -> search::Result<Part> {
-    let mut small = (!apart.0.is_empty()).then(|| Index::new(definition.clone()));
-    for (key, record) in &apart.0 {
-        budget.spend(APART_COST + 10 * record.packed.heap_bytes() as u64)?;
-        small.iter_mut().for_each(|small| small.put(key, slot_of(key), Some(record)));
-    }
-    let views: Vec<_> = [view]
-        .into_iter()
-        .chain(small.iter().map(|small| search::View::new(small, apart)))
-        .collect();
-    search::answer(reading.request, reading.round, &Source { views: &views, ..source }, budget)
 }
 
 /// A draft's part; nothing writes to its base meanwhile. Also returns whether it has hidden a key that has not expired
@@ -148,11 +203,12 @@ pub(crate) fn part_of_draft(
             round: &round,
             slots: None,
             now_ms,
-            is_quick: false,
+            room: Room { bytes: base.draft_bytes_max(), is_quick: false, is_abandoned: None },
+            may_wait: true,
         };
         draft_part(&reading, overlay, &mut is_unsettled)
     };
-    let part = base.long_work.run(LongWork::Read, usize::MAX, run);
+    let part = base.long_work.run(usize::MAX, run);
     (part.map_or_else(Reply::from, |part| Reply::Bulk(part.encode().into())), is_unsettled)
 }
 
@@ -173,38 +229,40 @@ fn draft_part(
     let own = || {
         Arc::new(LiveIndex::new(name, definition.clone(), stored.unwrap_or(0), stored.is_some()))
     };
-    let live =
-        stored.and_then(|stored| keyspace.indexes.find(definition, stored)).unwrap_or_else(own);
-    let budget = Budget::full();
-    let built = loop {
-        match live
-            .current(keyspace, false)
-            .filter(|built| built.is_whole() || request.accepts_unfinished())
-        {
-            Some(built) => break built,
+    let kept = stored.and_then(|stored| keyspace.indexes.find(definition, stored));
+    let (is_kept, live, budget) = (kept.is_some(), kept.unwrap_or_else(own), Budget::full());
+    let pinned = loop {
+        let pinned = live.current(keyspace, true);
+        match pinned.filter(|it| it.built.is_whole() || request.accepts_unfinished()) {
+            Some(pinned) => break pinned,
             None => budget.spend(STEP_COST).map_err(|_| Error::Interrupted)?,
         }
     };
-    *is_unsettled = expires_between(&built.index, keyspace.last_now_ms(), now_ms);
-    let (store, mut apart) = (AtMoment { keyspace, live: &live }, Apart::default());
-    let mut view = search::View::new(&built.index, &store);
-    set_expired_apart((&built.index, &store), now_ms, (&mut view, &mut apart), &budget)?;
+    *is_unsettled = expires_between(&pinned, keyspace.last_now_ms(), now_ms);
+    let mut seen = Seen::of(live, pinned, (catalog.clone(), name), now_ms);
     for key in overlay.base.iter().flat_map(|(_, keys)| keys) {
-        view.hide(key);
-        apart.0.remove(*key);
+        seen.hidden.insert((*key).into());
+        seen.apart.0.remove(*key);
     }
     overlay.keyspace.each_stored(overlay.db, &mut |packed| {
         if definition.covers(packed.key()) && is_of_type(packed, definition) {
-            set_apart(packed.clone(), now_ms, &mut apart);
+            set_apart(packed.clone(), now_ms, &mut seen.apart);
         }
     });
-    let source = Source {
-        definitions: catalog.definitions(),
-        name,
-        views: &[],
-        unscanned_slots: built.unscanned_slots(),
-    };
-    answer(reading, source, (definition, view, &apart), &budget)
+    match reading.round.moment {
+        // No write notes its keys for such an index, so its moment cannot be kept.
+        Moment::Briefly if !is_kept => {
+            let mut round = reading.round.clone();
+            round.moment = Moment::Now;
+            Reading { round: &round, slots: None, room: reading.room.clone(), ..*reading }
+                .answer(&seen)
+        }
+        Moment::Keep(_) if !is_kept => Err(Error::TooLong),
+        Moment::Keep(number) => {
+            keyspace.indexes.moments.keep(number, seen).map(|()| Part::wait(Wait::Unsettled))
+        }
+        _ => reading.answer(&seen),
+    }
 }
 
 /// A search of a client on a keyspace that has all slots.
@@ -226,8 +284,9 @@ impl Keyspace {
     pub fn search_quickly(&self, search: &QuickSearch<'_>) -> Option<Reply<'static>> {
         let (&QuickSearch { db, request, now_ms, protocol, may_read }, round) =
             (search, &Round::default());
+        let room = Room { bytes: INLINE_BYTES_MAX, ..Room::QUICK };
         let reading =
-            Reading { keyspace: self, request, round, slots: None, now_ms, is_quick: true };
+            Reading { keyspace: self, request, round, slots: None, now_ms, room, may_wait: false };
         let join = |part: Part| match part.waits() {
             Some(_) => Err(Error::Interrupted),
             None => {

@@ -5,7 +5,7 @@
 
 use base::level::INCARNATIONS;
 use resp::Reply;
-use search::{Definition, Part, Request, Round, SlotSet};
+use search::{Definition, Error, Part, Request, Round, SlotSet};
 
 use super::reading::Reading;
 use super::records::{Stored, is_of_type};
@@ -16,6 +16,7 @@ use crate::keyspace::Keyspace;
 use crate::locks::Locks;
 use crate::packed::Packed;
 use crate::psync::Repeat;
+use crate::room::{Lack, Room};
 use crate::slot_ranges::decode_slots;
 
 const fn text(name: &'static str) -> Arg {
@@ -235,12 +236,13 @@ pub(crate) static INTERNAL_COMMANDS: &[Command] = &[
             name: "ringfort.search",
             summary: "Returns the part of a search that is in some slots.",
             arity: -4,
-            flags: PART.flags.and(Flags::NAMES_SLOTS),
+            flags: PART.flags.and(Flags::NAMES_SLOTS).and(Flags::GATHERS),
             args: &[text("slots"), text("round"), text("command").multiple()],
             ..PART
         },
         run: Run::Read(|view, args| {
-            part(view, args).map_or_else(Reply::from, |part| Reply::Bulk(part.encode().into()))
+            let part = part(view, args).inspect_err(|error| ask_for_room(view, error));
+            part.map_or_else(Reply::from, |part| Reply::Bulk(part.encode().into()))
         }),
     },
     Command {
@@ -266,7 +268,9 @@ pub(crate) static INTERNAL_COMMANDS: &[Command] = &[
             ..PART
         },
         run: Run::Read(|view, args| {
-            let page = view.keyspace.indexes.cursors.lock().run(args[1], view.now_ms());
+            let indexes = &view.keyspace.indexes;
+            let bytes_max = indexes.limit().cursors_bytes;
+            let page = indexes.cursors.lock().run(args[1], view.now_ms(), bytes_max);
             page.map_or_else(Reply::from, |page| Reply::Bulk(page.into()))
         }),
     },
@@ -313,8 +317,22 @@ fn part(view: &View<'_>, args: Args<'_>) -> search::Result<Part> {
     let (round, request) = (&Round::decode(args[2])?, &Request::parse(&args[3..])?);
     let (keyspace, now_ms) = (view.keyspace, view.now_ms());
     // The coordinator has checked the user's permissions.
-    Reading { keyspace, request, round, slots: Some(slots), now_ms, is_quick: false }
+    let room = view.taken.room.cloned().unwrap_or(Room {
+        bytes: usize::MAX,
+        is_quick: false,
+        is_abandoned: None,
+    });
+    Reading { keyspace, request, round, slots: Some(slots), now_ms, room, may_wait: true }
         .part(view.db(), &|_| true)
+}
+
+/// Has a search run again if it has failed only for its room.
+fn ask_for_room(view: &View<'_>, error: &Error) {
+    match (error, view.taken.room) {
+        (Error::TooLong, Some(room)) if room.is_quick => view.taken.stop(Lack::Time(usize::MAX)),
+        (Error::TooLarge, Some(room)) => view.taken.stop(Lack::Work(room.bytes.saturating_mul(4))),
+        _ => {}
+    }
 }
 
 /// Whether a key belongs into an index. It follows from the key alone, so all replicas agree.

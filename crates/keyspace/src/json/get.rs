@@ -22,7 +22,7 @@ pub(super) const GET: Command = Command {
         complexity: "O(N) for N values returned, or in the document if the path searches it",
         summary: "Returns the values at one or more paths as JSON text.",
         arity: -2,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::COPIES),
         args: &[
             KEY,
             Arg::new("indent", ArgKind::String).after("INDENT").optional(),
@@ -134,7 +134,7 @@ pub(super) const MGET: Command = Command {
         summary: "Returns the values at the same path of several documents as JSON text.",
         arity: -3,
         keys: Keys::Range { first: 1, last: -2, step: 1 },
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::COPIES),
         args: &[KEY.multiple(), PATH],
         coverage: Coverage::Split(Merge::Values),
         ..JSON

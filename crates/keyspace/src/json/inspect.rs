@@ -54,7 +54,7 @@ pub(super) const RESP: Command = Command {
         complexity: "O(N) for N values returned, or in the document if the path searches it",
         summary: "Returns the values at a path as replies of the client protocol instead of text.",
         arity: -2,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::COPIES),
         args: &[KEY, PATH.optional()],
         ..JSON
     },

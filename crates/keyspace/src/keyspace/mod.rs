@@ -28,6 +28,7 @@ use crate::long_work::LongWorkHost;
 use crate::once::KEPT_REPLIES;
 use crate::pin::{Pin, Pins};
 use crate::script::{Catalog, CurrentScript, KillFlag};
+use crate::shortage::MachineRoom;
 use crate::slot::slot_of;
 use crate::slot_data::{Hashed, SlotData};
 use crate::table::{self, Table};
@@ -135,7 +136,7 @@ pub struct Keyspace {
     hash_seed: AtomicU64,
     lfu: AtomicBool,
     /// Not part of the replicated state.
-    pub(crate) is_disk_full: AtomicBool,
+    pub(crate) machine: MachineRoom,
     /// The feature level as of the last entry.
     level: AtomicU32,
     /// Part of the replicated state, as are the next two.
@@ -207,7 +208,7 @@ impl Keyspace {
             last_now_ms: AtomicU64::new(0),
             hash_seed: AtomicU64::new(0),
             lfu: AtomicBool::new(false),
-            is_disk_full: AtomicBool::new(false),
+            machine: MachineRoom::default(),
             level: AtomicU32::new(Level::MAX),
             limits: SharedLimits::new(),
             configured_limits: Mutex::default(),

@@ -9,13 +9,13 @@ use super::{Call, Clock, Keyspace, Observer, Writer};
 use crate::access::{Txn, View};
 use crate::argument::SYNTAX;
 use crate::budget::OUT_OF_MEMORY;
-use crate::command::Run;
+use crate::command::{Flags, Run};
 use crate::events::{self, Class, Classes};
 use crate::hashing::next_random;
 use crate::locks::Locks;
-use crate::long_work::LongWork;
 use crate::once::KEPT_REPLIES;
 use crate::replay;
+use crate::room::{Lack, Room, Taken};
 
 const HAS_RANDOM_STATE: &str = "a write always has a random state";
 
@@ -33,20 +33,26 @@ impl Keyspace {
     /// back, could return it again. A caller that must not contradict itself retries after another
     /// entry.
     pub fn read(&self, calls: &[Call<'_>], now_ms: u64, reply: &mut dyn FnMut(Reply<'_>)) -> bool {
-        let bytes = self.bytes_of_long(calls);
-        let now_ms = || now_ms.max(self.last_now_ms());
-        self.long_work.run(LongWork::Read, bytes, || self.read_now(calls, now_ms, reply))
+        self.long_work.run(self.bytes_of_long(calls), || {
+            let locks = Locks::take(self, calls);
+            let mut view = View::new(self, locks, now_ms.max(self.last_now_ms()), None);
+            self.run_reads(&mut view, calls, reply).expect("without a room it lacks nothing")
+        })
     }
 
-    /// The same at exactly this time, for a draft whose keys no entry has changed since then.
+    /// The same at exactly this time and within so many bytes, for a draft whose keys no entry has changed since then.
     pub(crate) fn read_at(
         &self,
         calls: &[Call<'_>],
-        now_ms: u64,
+        (now_ms, bytes): (u64, usize),
         reply: &mut dyn FnMut(Reply<'_>),
-    ) -> bool {
-        let bytes = self.bytes_of_long(calls);
-        self.long_work.run(LongWork::Read, bytes, || self.read_now(calls, || now_ms, reply))
+    ) -> Result<bool, Lack> {
+        let room = Room { bytes, is_quick: false, is_abandoned: None };
+        self.long_work.run(self.bytes_of_long(calls), || {
+            let mut view = View::new(self, Locks::take(self, calls), now_ms, None);
+            view.taken = Taken::without_sharing(&room);
+            self.run_reads(&mut view, calls, reply)
+        })
     }
 
     /// Lets the next writes run at this time, though the log's may be later: they have run on a draft then, and their
@@ -55,43 +61,42 @@ impl Keyspace {
         self.writer.lock().fixed_now_ms = now_ms;
     }
 
-    /// `now_ms` is called when the slots are locked.
+    /// Returns whether the replies are final.
     #[inline]
-    fn read_now(
+    pub(crate) fn run_reads(
         &self,
+        view: &mut View<'_>,
         calls: &[Call<'_>],
-        now_ms: impl Fn() -> u64,
         reply: &mut dyn FnMut(Reply<'_>),
-    ) -> bool {
-        let locks = Locks::take(self, calls);
-        let mut view = View::new(self, locks, now_ms(), None);
+    ) -> Result<bool, Lack> {
         for call in calls {
             view.begin_read(call.db);
-            match call.command.run.attempt() {
-                Run::Read(run) if self.enabled_events.classes().has(Class::Miss) => {
-                    let answer = run(&view, call.args);
-                    // A malformed call did not look up any key.
-                    if !matches!(answer, Reply::Error(_)) {
-                        events::notify_misses(&view, call);
-                    }
-                    reply(answer);
-                }
-                Run::Read(run) => reply(run(&view, call.args)),
+            let answer = match call.command.run.attempt() {
+                Run::Read(run) if view.has_room_for(call) => run(view, call.args),
+                Run::Read(_) => Reply::Null,
                 Run::Write(_) => panic!("{} was called as a read", call.command.spec.name),
-                Run::Container(_) | Run::Block(_) | Run::Draft(_) => reply(NO_SUBCOMMAND),
+                Run::Container(_) | Run::Block(_) | Run::Draft(_) => NO_SUBCOMMAND,
+            };
+            if let Some(lack) = view.taken.lack() {
+                if matches!(lack, Lack::Reply(_))
+                    && !call.command.spec.flags.has(Flags::KEYLESS_DATA)
+                {
+                    crate::take_back_hit();
+                }
+                return Err(lack);
             }
+            // A malformed call did not look up any key.
+            if self.enabled_events.classes().has(Class::Miss) && !matches!(answer, Reply::Error(_))
+            {
+                events::notify_misses(view, call);
+            }
+            reply(answer);
         }
-        view.is_settled()
+        Ok(view.is_settled())
     }
 
-    /// [`Keyspace::read`] of one call, without updating the access data of its keys (CLIENT
-    /// NO-TOUCH).
-    pub fn read_untouched(
-        &self,
-        call: &Call<'_>,
-        now_ms: u64,
-        reply: &mut dyn FnMut(Reply<'_>),
-    ) -> bool {
+    /// Runs a read of one call, without updating the access data of its keys (CLIENT NO-TOUCH).
+    pub fn without_touching<R>(&self, call: &Call<'_>, now_ms: u64, read: impl FnOnce() -> R) -> R {
         let calls = std::slice::from_ref(call);
         let mut before = BTreeMap::new();
         let look = |use_of: &mut dyn FnMut(usize, &AtomicU32)| {
@@ -105,13 +110,13 @@ impl Keyspace {
             });
         };
         look(&mut |index, access| _ = before.insert(index, access.load(Ordering::Relaxed)));
-        let is_settled = self.read(calls, now_ms, reply);
+        let result = read();
         look(&mut |index, access| {
             if let Some(before) = before.get(&index) {
                 access.store(*before, Ordering::Relaxed);
             }
         });
-        is_settled
+        result
     }
 
     /// Runs commands, which may include reads, as one atomic write. Call it in log order; one write
@@ -125,7 +130,7 @@ impl Keyspace {
     ) {
         let mut writer = self.writer.lock();
         writer.enter(clock);
-        self.long_work.run(LongWork::Write, self.bytes_of_long(calls), || {
+        self.long_work.run(self.bytes_of_long(calls), || {
             self.run(&mut writer, calls, clock, observer, reply, &mut |_, _| {});
         });
     }
@@ -140,7 +145,7 @@ impl Keyspace {
     ) {
         let mut writer = self.writer.lock();
         writer.enter(clock);
-        self.long_work.run(LongWork::Write, self.bytes_of_long(calls), || {
+        self.long_work.run(self.bytes_of_long(calls), || {
             self.transact(&mut writer, calls, clock, observer, run);
         });
     }
@@ -158,7 +163,7 @@ impl Keyspace {
         let mut writer = self.writer.lock();
         writer.enter(clock);
         let now_ms = writer.fixed_now_ms.unwrap_or(clock.now_ms.max(self.last_now_ms()));
-        self.long_work.run(LongWork::Write, self.bytes_of_long(calls), || {
+        self.long_work.run(self.bytes_of_long(calls), || {
             self.run(&mut writer, calls, clock, observer, reply, &mut |call, random| {
                 replay::put(record, call, now_ms, random);
             });

@@ -43,7 +43,7 @@ pub(super) const LINDEX: Command = Command {
         summary: "Returns the element at an index of a list.",
         arity: 3,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[KEY, Arg::new("index", ArgKind::Integer)],
         ..Spec::BASE
     },
@@ -75,7 +75,7 @@ pub(super) const LRANGE: Command = Command {
         summary: "Returns the elements of a list in a range of indexes.",
         arity: 4,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[KEY, Arg::new("start", ArgKind::Integer), Arg::new("stop", ArgKind::Integer)],
         ..Spec::BASE
     },
@@ -86,12 +86,11 @@ fn lrange<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let (start, stop) = (integer(args[2])?, integer(args[3])?);
     let Some(list) = view.data::<List>(args[1])? else { return Ok(Reply::Array(Vec::new())) };
     let range = index_range(start, stop, list.len());
-    let mut elements = Vec::with_capacity(range.len());
-    if !range.is_empty() {
-        let found = list.iter_from(range.start).take(range.len());
-        elements.extend(found.map(|element| element.reply()));
+    if range.is_empty() {
+        return Ok(Reply::Array(Vec::new()));
     }
-    Ok(Reply::Array(elements))
+    let found = list.iter_from(range.start).take(range.len());
+    Ok(Reply::Array(view.taken.gather(range.len(), found.map(|element| element.reply()))))
 }
 
 pub(super) const LPOS: Command = Command {

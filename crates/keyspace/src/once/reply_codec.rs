@@ -39,6 +39,7 @@ pub(crate) fn put(reply: &Reply<'_>, out: &mut Vec<u8>) {
         Reply::Status(status) => text(STATUS, status.as_bytes()),
         Reply::Error(error) => text(ERROR, error.as_bytes()),
         Reply::Bulk(bytes) => text(BULK, bytes),
+        Reply::Shared(bytes) => text(BULK, bytes),
         Reply::BigNumber(digits) => text(BIG_NUMBER, digits.as_bytes()),
         Reply::LongDouble(digits) => text(LONG_DOUBLE, digits.as_bytes()),
         Reply::Integer(number) => put_number(INTEGER, number.to_le_bytes(), out),

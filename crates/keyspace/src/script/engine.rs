@@ -43,6 +43,8 @@ pub struct Engine {
     libraries: Arc<Libraries>,
     /// The database of the command that runs.
     db: u8,
+    /// 1 while a client's command runs, and more for a command within it.
+    depth: u8,
 }
 
 /// The script or function to run, and what it may do.
@@ -68,6 +70,7 @@ impl Engine {
             functions: None,
             libraries: Arc::default(),
             db: 0,
+            depth: 0,
         }
     }
 
@@ -86,6 +89,7 @@ impl Engine {
     pub fn begin_across(&mut self, clock: Clock, like: &Keyspace) {
         self.keyspace.set_level(like.level());
         self.keyspace.set_limits(like.limits());
+        self.keyspace.set_own_memory(like.own_spare_bytes(), false);
         self.begin(clock);
     }
 
@@ -110,6 +114,11 @@ impl Engine {
         self.context.borrow().draft.lacks_room()
     }
 
+    /// What a draft of local data was interrupted for in that way.
+    pub fn met_shortage(&self) -> Option<Shortage> {
+        self.context.borrow().draft.shortage()
+    }
+
     /// Starts a draft of the keyspace's current state, with the time and the seed of `clock`.
     pub fn begin(&mut self, clock: Clock) {
         self.begin_after(clock, &EntriesInFlight::default());
@@ -124,6 +133,8 @@ impl Engine {
         let mut context = self.context.borrow_mut();
         let room_bytes = context.host.room_bytes();
         context.draft.begin(clock, room_bytes, in_flight);
+        let bytes_max = self.keyspace.draft_bytes_max();
+        (context.draft.read_bytes_max, context.draft.effects_bytes_max) = (bytes_max, bytes_max);
         context.published.clear();
         context.published_bytes = 0;
         // Any seed will do: scripts that need a certain one call `math.randomseed`.
@@ -144,7 +155,9 @@ impl Engine {
         if !self.has_catalog_for(call) {
             return false;
         }
+        self.depth += 1;
         reply(run(self, call.args));
+        self.depth -= 1;
         !self.context.borrow().is_killed() && !self.must_wait()
     }
 
@@ -259,7 +272,8 @@ impl Engine {
     /// Runs a command of the group Search.
     pub(crate) fn search(&self, args: Args<'_>) -> Reply<'static> {
         let EngineContext { draft, host, .. } = &mut *self.context.borrow_mut();
-        crate::indexes::run_on_draft(draft, &**host, self.db, args)
+        // The caller of a script or of ONCE needs the result at once.
+        crate::indexes::run_on_draft(draft, &**host, (self.db, self.depth == 1), args)
     }
 
     /// Runs an internal command on the draft, which makes it one of the effects.
@@ -321,6 +335,7 @@ impl Engine {
         // compiled.
         let interpreter = if invocation.is_function { &self.functions } else { &self.scripts };
         let interpreter = interpreter.as_ref().expect("the script is compiled there");
+        interpreter.allow_growth(self.keyspace.draft_bytes_max());
         let ran = interpreter.run(invocation.name, keys, rest, !invocation.is_function);
         self.leave();
         ran.unwrap_or_else(|failed| failed.reply(invocation.name))

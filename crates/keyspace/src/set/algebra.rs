@@ -96,7 +96,7 @@ pub(super) const SUNION: Command = Command {
         summary: "Returns the union of several sets.",
         arity: -2,
         keys: Keys::EVERY,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::COPIES),
         args: KEYS,
         tips: &["nondeterministic_output_order"],
         ..Spec::BASE
@@ -165,7 +165,7 @@ pub(super) const SDIFF: Command = Command {
         summary: "Returns the difference between the first set and all others.",
         arity: -2,
         keys: Keys::EVERY,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::COPIES),
         args: KEYS,
         tips: &["nondeterministic_output_order"],
         ..Spec::BASE

@@ -94,7 +94,7 @@ pub(super) const SMEMBERS: Command = Command {
         summary: "Returns all members of a set.",
         arity: 2,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output_order"],
         ..Spec::BASE
@@ -104,7 +104,8 @@ pub(super) const SMEMBERS: Command = Command {
 
 fn smembers<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let set = view.data::<Set>(args[1])?;
-    Ok(Reply::Set(set.into_iter().flat_map(Set::iter).map(|member| member.reply()).collect()))
+    let members = set.into_iter().flat_map(Set::iter).map(|member| member.reply());
+    Ok(Reply::Set(view.taken.gather(set.map_or(0, Set::len), members)))
 }
 
 pub(super) const SSCAN: Command = Command {
@@ -116,7 +117,7 @@ pub(super) const SSCAN: Command = Command {
         summary: "Iterates over the members of a set.",
         arity: -3,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: scan_options::OF_ELEMENTS,
         tips: &["nondeterministic_output"],
         ..Spec::BASE
@@ -131,10 +132,10 @@ fn sscan<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     };
     let options = ScanOptions::of_elements(&args[3..])?;
     let mut found = Vec::new();
-    let step = ScanStep { cursor, count: options.count, now_ms: view.now_ms() };
+    let step = ScanStep { cursor, count: options.count_within(view), now_ms: view.now_ms() };
     let next = set.scan(step, &mut |member| {
         if options.admits(member.as_bytes(&mut itoa::Buffer::new()), view.budget()) {
-            found.push(member.reply());
+            view.taken.push(&mut found, member.reply());
         }
     });
     options.answer(next, found)

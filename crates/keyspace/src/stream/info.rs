@@ -113,7 +113,7 @@ fn stream_info<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
         }
         Some(count) => {
             let entries = stream.log.range(Id::MIN..=Id::MAX);
-            let entries = range::entries(view.budget(), &stream.log, entries, Some(count))?;
+            let entries = range::entries(view, &stream.log, entries, Some(count))?;
             for (_, group) in stream.groups.iter() {
                 for (_, pending) in group.pending_from(Id::MIN).take(count) {
                     view.budget().spend_bytes(cost::name_bytes(group.owner(pending).len()))?;

@@ -9,7 +9,7 @@ use super::log::Log;
 use super::node::Entry;
 use crate::access::View;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
-use crate::budget::{Budget, BudgetExceeded};
+use crate::budget::BudgetExceeded;
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
 };
@@ -47,7 +47,7 @@ pub(super) const XRANGE: Command = Command {
         summary: "Returns the entries of a stream within a range of ids.",
         arity: -4,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[
             Arg::key("key"),
             Arg::new("start", ArgKind::String),
@@ -68,7 +68,7 @@ pub(super) const XREVRANGE: Command = Command {
         summary: "Returns the entries of a stream within a range of ids, in descending order.",
         arity: -4,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[
             Arg::key("key"),
             Arg::new("end", ArgKind::String),
@@ -106,22 +106,24 @@ fn range<'v>(
     let Some(stream) = view.data::<Stream>(args[1])? else { return Ok(Reply::Array(Vec::new())) };
     Ok(match (count, order) {
         (Some(0), _) => Reply::NullArray,
-        (_, Order::Forwards) => entries(view.budget(), &stream.log, stream.log.range(ids), count)?,
-        (_, Order::Back) => entries(view.budget(), &stream.log, stream.log.range_back(ids), count)?,
+        (_, Order::Forwards) => entries(view, &stream.log, stream.log.range(ids), count)?,
+        (_, Order::Back) => entries(view, &stream.log, stream.log.range_back(ids), count)?,
     })
 }
 
 /// Up to `count` entries, as a reply.
 pub(super) fn entries<'v>(
-    budget: &Budget,
+    view: &View<'_>,
     log: &Log,
     found: impl Iterator<Item = Entry<'v>>,
     count: Option<usize>,
 ) -> Result<Reply<'v>, BudgetExceeded> {
     let mut replies = Vec::new();
     for entry in found.take(count.unwrap_or(usize::MAX)) {
-        cost::spend_on_entry(budget, log, &entry, Reading::First)?;
-        replies.push(reply(&entry));
+        cost::spend_on_entry(view.budget(), log, &entry, Reading::First)?;
+        if !view.taken.push(&mut replies, reply(&entry)) {
+            break;
+        }
     }
     Ok(Reply::Array(replies))
 }

@@ -38,7 +38,7 @@ pub(super) const XREAD: Command = Command {
         summary: "Returns the entries of streams after given ids; can block until there are any.",
         arity: -4,
         keys: Keys::After { keyword: "STREAMS", from: 1, options: OPTIONS },
-        flags: Flags::READONLY.and(Flags::BLOCKING).and(Flags::MOVABLE_KEYS),
+        flags: Flags::READONLY.and(Flags::BLOCKING).and(Flags::MOVABLE_KEYS).and(Flags::GATHERS),
         args: &[COUNT, MAXCOUNT, MAXSIZE, BLOCK, STREAMS],
         needs_level: Some(needed_level),
         spread: Spread::Streams,
@@ -89,10 +89,9 @@ fn xread<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
         for entry in log.range(ids).take(request.count) {
             cost::spend_on_entry(view.budget(), log, &entry, reading)?;
             let reply = range::reply(&entry);
-            if !budget.allows(&reply) {
+            if !(budget.allows(&reply) && view.taken.push(&mut entries, reply)) {
                 break;
             }
-            entries.push(reply);
         }
         if !entries.is_empty() {
             found.push((Reply::Bulk(Cow::Owned(key.to_vec())), Reply::Array(entries)));

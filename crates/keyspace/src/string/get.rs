@@ -31,7 +31,7 @@ pub(super) const GET: Command = Command {
 
 fn get<'v>(view: &'v View<'_>, args: Args<'_>) -> Reply<'v> {
     match view.string(args[1]) {
-        Ok(Some(value)) => value.reply(),
+        Ok(Some(value)) => view.string_reply(args[1], value),
         Ok(None) => Reply::Null,
         Err(wrong) => wrong.into(),
     }

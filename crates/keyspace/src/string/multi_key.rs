@@ -50,7 +50,7 @@ fn mget<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
             paged.push((index, value));
             Reply::Null
         }
-        Ok(Some(value)) => value.reply(),
+        Ok(Some(value)) => view.string_reply(key, value),
         Ok(None) | Err(_) => Reply::Null,
     };
     let mut values: Vec<Reply<'v>> = keys.iter().enumerate().map(value).collect();
@@ -60,7 +60,9 @@ fn mget<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let mut lens: Vec<usize> = values.iter().map(bulk_len).collect();
     paged.iter().for_each(|(index, value)| lens[*index] = value.len());
     view.budget().spend_repeats(keys.iter().zip(lens))?;
-    paged.into_iter().for_each(|(index, value)| values[index] = value.reply());
+    paged
+        .into_iter()
+        .for_each(|(index, value)| values[index] = view.string_reply(keys[index], value));
     Ok(Reply::Array(values))
 }
 
@@ -75,7 +77,11 @@ pub(crate) fn values_reply<'v>(
 }
 
 fn bulk_len(value: &Reply<'_>) -> usize {
-    if let Reply::Bulk(bytes) = value { bytes.len() } else { 0 }
+    match value {
+        Reply::Bulk(bytes) => bytes.len(),
+        Reply::Shared(bytes) => bytes.len(),
+        _ => 0,
+    }
 }
 
 pub(super) const MSET: Command = Command {

@@ -53,7 +53,7 @@ pub(super) const GETRANGE: Command = Command {
         summary: "Returns a part of the string at a key.",
         arity: 4,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: RANGE,
         ..Spec::BASE
     },
@@ -69,7 +69,7 @@ pub(super) const SUBSTR: Command = Command {
         summary: "Returns a part of the string at a key: the old name of GETRANGE.",
         arity: 4,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: RANGE,
         ..Spec::BASE
     },
@@ -79,7 +79,8 @@ pub(super) const SUBSTR: Command = Command {
 fn getrange<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let (start, end) = (integer(args[2])?, integer(args[3])?);
     let string = view.string(args[1])?.unwrap_or(StoredString::EMPTY);
-    Ok(Reply::Bulk(string.range(byte_range(start, end, string.len()))))
+    let range = byte_range(start, end, string.len());
+    Ok(if view.may_copy(range.len()) { Reply::Bulk(string.range(range)) } else { Reply::Null })
 }
 
 /// The bytes from `start` to `end`, both inclusive; negative positions count from the end. As in

@@ -60,7 +60,7 @@ pub(super) const ZUNION: Command = Command {
         summary: "Returns the union of sorted sets.",
         arity: -3,
         keys: Keys::Counted { at: 1 },
-        flags: READ,
+        flags: READ.and(Flags::COPIES),
         args: &[NUMKEYS, KEY, WEIGHTS, AGGREGATE, WITHSCORES],
         needs_level: Some(|args| level(&args[1..])),
         ..Spec::BASE
@@ -98,7 +98,7 @@ pub(super) const ZDIFF: Command = Command {
         summary: "Returns the difference between the first sorted set and all others.",
         arity: -3,
         keys: Keys::Counted { at: 1 },
-        flags: READ,
+        flags: READ.and(Flags::COPIES),
         args: &[NUMKEYS, KEY, WITHSCORES],
         ..Spec::BASE
     },

@@ -39,7 +39,7 @@ pub(super) const ZRANGE: Command = Command {
         summary: "Returns the members within a range of ranks, scores or names.",
         arity: -4,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[
             Arg::key("key"),
             Arg::new("start", ArgKind::String),
@@ -63,7 +63,7 @@ pub(super) const ZREVRANGE: Command = Command {
         summary: "Returns the members within a range of ranks, in descending order.",
         arity: -4,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[
             Arg::key("key"),
             Arg::new("start", ArgKind::Integer),
@@ -84,7 +84,7 @@ pub(super) const ZRANGEBYSCORE: Command = Command {
         summary: "Returns the members whose scores are within a range.",
         arity: -4,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[
             Arg::key("key"),
             Arg::new("min", ArgKind::Double),
@@ -106,7 +106,7 @@ pub(super) const ZREVRANGEBYSCORE: Command = Command {
         summary: "Returns the members whose scores are within a range, in descending order.",
         arity: -4,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[
             Arg::key("key"),
             Arg::new("max", ArgKind::Double),
@@ -128,7 +128,7 @@ pub(super) const ZRANGEBYLEX: Command = Command {
         summary: "Returns the members whose names are within a range, if all scores are equal.",
         arity: -4,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[
             Arg::key("key"),
             Arg::new("min", ArgKind::String),
@@ -149,7 +149,7 @@ pub(super) const ZREVRANGEBYLEX: Command = Command {
         summary: "Returns the members whose names are within a range, in descending order.",
         arity: -4,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[
             Arg::key("key"),
             Arg::new("max", ArgKind::String),
@@ -164,13 +164,13 @@ pub(super) const ZREVRANGEBYLEX: Command = Command {
 fn range<'v>(view: &'v View<'_>, args: Args<'_>, form: Form) -> Answer<'v> {
     let query = Query::read(&args[2..], form)?;
     let Some(zset) = view.data::<Zset>(args[1])? else { return Ok(Reply::Array(Vec::new())) };
-    let pairs = zset.pairs(query.ranks(zset), query.reverse);
+    let ranks = query.ranks(zset);
+    let (count, pairs) = (ranks.len(), zset.pairs(ranks, query.reverse));
     Ok(if query.with_scores {
-        Reply::FlatPairs(
-            pairs.map(|(member, score)| (member.reply(), Reply::Double(score))).collect(),
-        )
+        let pairs = pairs.map(|(member, score)| (member.reply(), Reply::Double(score)));
+        Reply::FlatPairs(view.taken.gather(count, pairs))
     } else {
-        Reply::Array(pairs.map(|(member, _)| member.reply()).collect())
+        Reply::Array(view.taken.gather(count, pairs.map(|(member, _)| member.reply())))
     })
 }
 

@@ -25,7 +25,7 @@ pub(super) const ZSCAN: Command = Command {
         summary: "Iterates over the members of a sorted set and their scores.",
         arity: -3,
         keys: Keys::FIRST,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.and(Flags::GATHERS),
         args: &[KEY, CURSOR, MATCH, COUNT, Arg::keyword("noscores", NOSCORES).optional()],
         needs_level: Some(|args| redis_8_if(scan_options::has_keyword(&args[3..], NOSCORES))),
         tips: &["nondeterministic_output"],
@@ -42,14 +42,14 @@ fn zscan<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let options = ScanOptions::of_pairs(&args[3..], NOSCORES)?;
     let mut found = Vec::new();
     let digits = &mut itoa::Buffer::new();
-    let step = ScanStep { cursor, count: options.count, now_ms: view.now_ms() };
+    let step = ScanStep { cursor, count: options.count_within(view), now_ms: view.now_ms() };
     let next = zset.scan(step, &mut |member: StringValue<'v>, score| {
         if options.admits(member.as_bytes(digits), view.budget()) {
-            found.push(member.reply());
+            view.taken.push(&mut found, member.reply());
             if !options.names_only {
                 // ZSCAN returns scores as text even in RESP3.
                 let text = DoubleText::new(score);
-                found.push(Reply::Bulk(Cow::Owned(text.as_bytes().to_vec())));
+                view.taken.push(&mut found, Reply::Bulk(Cow::Owned(text.as_bytes().to_vec())));
             }
         }
     });

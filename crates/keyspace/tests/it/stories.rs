@@ -168,6 +168,7 @@ fn print(reply: &Reply<'static>, indent: usize, out: &mut String) {
         Reply::Error(text) => format!("(error) {text}"),
         Reply::Integer(number) => format!("(integer) {number}"),
         Reply::Bulk(bytes) => quoted(bytes),
+        Reply::Shared(bytes) => quoted(bytes),
         Reply::BulkInteger(number) => format!("\"{number}\""),
         Reply::Null | Reply::NullArray => "(nil)".to_owned(),
         Reply::Double(number) => format!("(double) {number}"),

@@ -692,6 +692,9 @@ pub struct StatusResponse {
     /// It leads since an operator has recently moved the lead here from this node.
     #[prost(uint64, optional, tag = "48")]
     pub pinned_from: ::core::option::Option<u64>,
+    /// That its memory is full, or too small for `maxmemory`, with the remedy; empty: neither.
+    #[prost(string, tag = "49")]
+    pub memory_warning: ::prost::alloc::string::String,
 }
 /// Processes are named for people: a machine by its first address for clients, and a single node as "node ID".
 #[derive(Clone, PartialEq, ::prost::Message)]

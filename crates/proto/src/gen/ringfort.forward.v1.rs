@@ -135,6 +135,19 @@ pub struct ExecuteRequest {
     /// Stands for the client in `Changes`; 0: no client of the sender caches.
     #[prost(fixed64, tag = "25")]
     pub writer: u64,
+    /// The sender has room for replies of this size; 0: for any. Not before 0.5.0, like the rest.
+    #[prost(uint64, tag = "26")]
+    pub room_bytes: u64,
+    /// It is a pipeline whose sender takes PARTIAL with some replies, and TOO_LONG.
+    #[prost(bool, tag = "27")]
+    pub may_divide: bool,
+    /// Not 0: this is a part of a request of this size, with only its id and the next bytes of `writes`, `reads` or `step`.
+    /// Other requests may pass between its parts. From feature level 5 on.
+    #[prost(uint64, tag = "28")]
+    pub whole_bytes: u64,
+    /// Its `writes`, `reads` and `step` have come in parts.
+    #[prost(bool, tag = "29")]
+    pub has_parts: bool,
 }
 /// By which the sender recognizes a request in the shard's log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -298,6 +311,16 @@ pub struct ExecuteResponse {
     /// To a step: an `Answer` of transaction.proto. To an inquiry: a `Testimony`.
     #[prost(bytes = "bytes", tag = "12")]
     pub answer: ::prost::bytes::Bytes,
+    /// This has only the id, and the first or next bytes of `replies` or `answer`. From feature level 5 on. The numbers
+    /// are none of the other responses', so that a tracer can tell them apart.
+    #[prost(bool, tag = "40")]
+    pub is_part: bool,
+    /// With PARTIAL: how many records are answered. With TOO_LONG: how many would fit.
+    #[prost(uint32, tag = "41")]
+    pub records: u32,
+    /// With PARTIAL: the room that the next record needs.
+    #[prost(uint64, tag = "42")]
+    pub wanted_bytes: u64,
 }
 /// What the leader observed while it executed a request, and has left out of its own statistics.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -486,6 +509,12 @@ pub enum Outcome {
     Locked = 6,
     /// Nothing was executed: it needs a transaction across shards. Only from feature level 3 on.
     SpansShards = 7,
+    /// The first `records` are answered, and the others were not executed. Only if the request has `room_bytes`.
+    Partial = 8,
+    /// Nothing was executed: the pipeline has to be sent in pieces. Only if it has `may_divide`.
+    TooLong = 9,
+    /// Nothing was executed: a replica lacks the memory for it now. Only if it has `room_bytes` or parts.
+    NoMemory = 10,
 }
 impl Outcome {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -502,6 +531,9 @@ impl Outcome {
             Self::NotExecuted => "NOT_EXECUTED",
             Self::Locked => "LOCKED",
             Self::SpansShards => "SPANS_SHARDS",
+            Self::Partial => "PARTIAL",
+            Self::TooLong => "TOO_LONG",
+            Self::NoMemory => "NO_MEMORY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -515,6 +547,9 @@ impl Outcome {
             "NOT_EXECUTED" => Some(Self::NotExecuted),
             "LOCKED" => Some(Self::Locked),
             "SPANS_SHARDS" => Some(Self::SpansShards),
+            "PARTIAL" => Some(Self::Partial),
+            "TOO_LONG" => Some(Self::TooLong),
+            "NO_MEMORY" => Some(Self::NoMemory),
             _ => None,
         }
     }

@@ -322,6 +322,9 @@ pub struct AppendReply {
     /// a binary search, which takes a round trip for each step. Not before 0.5.0.
     #[prost(message, repeated, tag = "7")]
     pub conflict_hint: ::prost::alloc::vec::Vec<LogId>,
+    /// For a heartbeat: the memory that the replica's process has left; 0: its data must not grow. Not before 0.5.0.
+    #[prost(uint64, optional, tag = "8")]
+    pub spare_memory_bytes: ::core::option::Option<u64>,
     #[prost(oneof = "append_reply::Outcome", tags = "1, 2, 3")]
     pub outcome: ::core::option::Option<append_reply::Outcome>,
 }

@@ -261,6 +261,9 @@ pub struct Answer {
     /// With `is_full`: it lacks room on disk, not memory. Since 0.4.0.
     #[prost(bool, tag = "19")]
     pub is_disk_full: bool,
+    /// With TOO_LARGE: about the `replies_bytes_max` that the step needs; 0: not known. Since 0.5.0.
+    #[prost(uint64, tag = "20")]
+    pub wanted_bytes: u64,
 }
 /// What an entry has before its commands. In a checkpoint: the prepared batches and the outcomes, without home's effects.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -18,6 +18,7 @@ use transaction::{BatchId, Coordinator, SessionId};
 
 use super::predictor::{Predicted, Predictor};
 use super::pulse::Pulse;
+use super::room::ReplyLimits;
 use super::steps::{answer_with, step};
 use super::trouble::Trouble;
 use crate::router::Router;
@@ -75,8 +76,9 @@ pub(super) struct Attempt<'r> {
     /// The latest time that a shard has told.
     pub(super) now_ms: u64,
     pub(super) pulse: Arc<Pulse>,
-    /// For each step; 0: as long as a message can be.
-    pub(super) replies_bytes_max: u64,
+    pub(super) reply_limits: ReplyLimits,
+    /// By shard: the room that the replies to a step would have needed.
+    pub(super) wanted: BTreeMap<u32, usize>,
     pub(super) predictor: Option<Arc<Predictor>>,
     /// The member whose prediction was wrong.
     pub(super) mispredicted: Option<usize>,
@@ -96,7 +98,8 @@ impl<'r> Attempt<'r> {
             sessions: BTreeMap::new(),
             now_ms: 0,
             pulse: Arc::default(),
-            replies_bytes_max: 0,
+            reply_limits: ReplyLimits::default(),
+            wanted: BTreeMap::new(),
             predictor: None,
             mispredicted: None,
             refused: Vec::new(),
@@ -228,7 +231,7 @@ impl<'r> Attempt<'r> {
         run.commands =
             copying(earlier.len() + commands.bytes(), || [earlier, commands.raw()].concat()).into();
         (run.mode, run.waits, run.replies_bytes_max) =
-            (self.mode.into(), waits, self.replies_bytes_max);
+            (self.mode.into(), waits, self.reply_limits.at(shard) as u64);
         run.is_predicted &= !may_write;
         let asked = Asked {
             shard,
@@ -265,6 +268,10 @@ impl<'r> Attempt<'r> {
         if answer.status() != Status::Done {
             if answer.status() != Status::Moved {
                 self.refused.extend(answer.unserved.iter().copied().map(KeyId));
+            }
+            if answer.wanted_bytes > 0 {
+                self.wanted
+                    .insert(shard, usize::try_from(answer.wanted_bytes).unwrap_or(usize::MAX));
             }
             return answer.status();
         }

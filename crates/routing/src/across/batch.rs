@@ -8,7 +8,7 @@ use keyspace::across::Reach;
 use metrics::stats::count;
 use proto::transaction::Status;
 use resp::Reply;
-use shard::Outcome;
+use shard::{Outcome, STEP_BYTES_MAX};
 use tokio::time::timeout;
 
 use super::TOO_MANY_BYTES;
@@ -76,6 +76,9 @@ fn learn_from(attempt: &Attempt<'_>, places: &mut [Place]) -> Option<Stop> {
     if !refused.is_empty() {
         router.batches.queue.note_refused(refused);
     }
+    if let [only] = places {
+        only.seat.member.wanted.clone_from(&attempt.wanted);
+    }
     let mut blamed = Reach::default();
     for (index, Place { seat: Seat { member, .. }, met, .. }) in places.iter_mut().enumerate() {
         if mispredicted.is_some() {
@@ -112,7 +115,12 @@ fn answer(router: &Router, Place { mut seat, progress, .. }: Place) {
         Progress::Planned(replies) => {
             let planned = planned.as_ref().expect("it has the replies to its parts");
             segment.response.clear_replies();
-            planned.answer(segment, replies, router.next_batch_id().number, &router.metrics);
+            planned.answer(
+                segment,
+                replies,
+                router.next_batch_id().number,
+                (&router.metrics, router.shard.memory()),
+            );
         }
         Progress::Ran(published) => {
             let server = router.shard.script_server();
@@ -157,6 +165,11 @@ fn verdict_after(router: &Router, trouble: Trouble, place: &mut Place, is_alone:
     let adds_data = shards.contains(&shard) && member.needs_memory;
     match status {
         Status::TooLarge if is_alone && member.may_divide() => Verdict::Apart,
+        Status::TooLarge
+            if is_alone && member.wanted.values().max().is_some_and(|it| *it <= STEP_BYTES_MAX) =>
+        {
+            Verdict::Cramped
+        }
         Status::TooLarge if is_alone => Verdict::Refused(Reply::error(TOO_MANY_BYTES)),
         Status::Full if adds_data => Verdict::Refused(Shortage::Memory.reply()),
         Status::DiskFull if adds_data => Verdict::Refused(Shortage::Disk.reply()),

@@ -134,23 +134,24 @@ impl<S: ReplySink> Pop<'_, S> {
             let mut member = Member::new(attempt, &[]);
             member.awaits_outcome = self.blocking.writes() && router.mode().is_single_redis();
             let begun = Instant::now();
-            let (member, trouble) = match router.attempt_across(self.sink, member, begun).await {
-                Ok(ended) => {
-                    let response = router.counted(ended, &[], begun);
-                    let response =
-                        response.unwrap_or_else(|refused| refused.answer(router)).response;
-                    let is_null = response.out.len() <= b"*-1\r\n".len()
-                        && response.first_reply() == Some(Value::Null);
-                    return match troubled {
-                        _ if response.outcome != Outcome::Done || !is_null => {
-                            Attempted::Answered(Box::new(response))
-                        }
-                        None => Attempted::Empty,
-                        Some(troubled) => Attempted::Troubled(troubled, args),
-                    };
-                }
-                Err(troubled) => troubled,
-            };
+            let (member, trouble) =
+                match router.attempt_across(self.sink, member, begun, &mut None).await {
+                    Ok(ended) => {
+                        let response = router.counted(ended, &[], begun);
+                        let response =
+                            response.unwrap_or_else(|refused| refused.answer(router)).response;
+                        let is_null = response.out.len() <= b"*-1\r\n".len()
+                            && response.first_reply() == Some(Value::Null);
+                        return match troubled {
+                            _ if response.outcome != Outcome::Done || !is_null => {
+                                Attempted::Answered(Box::new(response))
+                            }
+                            None => Attempted::Empty,
+                            Some(troubled) => Attempted::Troubled(troubled, args),
+                        };
+                    }
+                    Err(troubled) => troubled,
+                };
             let command = keyspace::lookup(&words).expect("it was admitted");
             let is_out = |key: &[u8]| router.owner(slot_of(key)) == trouble.shard;
             let first_keys = with_first_keys(command, &words, is_out);

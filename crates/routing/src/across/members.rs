@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::attempt::{Attempt, Order, replies};
 use super::predictor::Predictor;
+use super::room::ReplyLimits;
 use super::scripts::{Met, Script, Stop};
 use super::trouble::Trouble;
 use crate::batches::{SLOW_AFTER, Seat};
@@ -23,10 +24,6 @@ use crate::router::Router;
 
 /// With more effects than this, the remaining members wait for the next batch.
 const EFFECTS_BYTES_MAX: usize = 16 << 20;
-
-/// The replies of one step, unless the batch is a single command. Several members or a pipeline then run in smaller
-/// parts, whose replies can be written before the next ones take memory.
-const REPLIES_BYTES_MAX: u64 = 8 << 20;
 
 /// Threads that are kept for later batches.
 const SPARE_RUNNERS_MAX: usize = 4;
@@ -65,9 +62,7 @@ impl<'r> Members<'r> {
             (member.watches.is_empty(), member.planned.is_some())
         });
         let mut attempt = Attempt::new(router, home, seats[0].member.writes);
-        if seats.len() > 1 || seats[0].member.may_divide() {
-            attempt.replies_bytes_max = REPLIES_BYTES_MAX;
-        }
+        attempt.reply_limits = ReplyLimits::of(router, &seats);
         let predicts = seats.iter().any(|seat| seat.member.planned.is_none())
             && !seats[0].member.is_unpredictable
             && router.shard.group().level() >= level::INCARNATIONS;

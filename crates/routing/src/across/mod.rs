@@ -7,6 +7,7 @@
 //! | starts batches, and takes one from beginning to end | `queue`, `batch` |
 //! | runs its members | `members`; `scripts` with `parts` and the `predictor` |
 //! | keeps its sessions | `attempt`, `pulse`; `locking` while slots move |
+//! | reserves memory for its replies | `room` |
 //! | commits it | `ending`; the `resolver` finishes what failed coordinators have left |
 //! | blocks | `blocking`, `waking` |
 //! | stops all shards for a backup | `hold` |
@@ -25,6 +26,7 @@ mod predictor;
 mod pulse;
 mod queue;
 mod resolver;
+mod room;
 mod scripts;
 mod steps;
 mod trouble;
@@ -35,6 +37,7 @@ use std::time::Duration;
 
 use base::Supervisor;
 use keyspace::entry::Record;
+use memory::{Held, NoRoom};
 use metrics::stats::count;
 use proto::transaction::step::Action;
 use proto::transaction::{Answer, Step};
@@ -49,6 +52,7 @@ pub use self::hold::HoldError;
 pub(crate) use self::steps::encoded;
 use self::trouble::Trouble;
 use crate::batches::{Member, Verdict};
+use crate::execute::room::Denial;
 use crate::execute::{HUNG_UP, LOCKED, Refused};
 use crate::router::Router;
 
@@ -131,10 +135,10 @@ impl Router {
         if member.may_divide() && member.records() > records_max {
             return Ok(member.divided(records_max));
         }
-        let (begun, mut troubled_since) = (Instant::now(), None);
+        let (begun, mut troubled_since, mut held) = (Instant::now(), None, None);
         let ended = loop {
             let trouble;
-            (member, trouble) = match self.attempt_across(sink, member, begun).await {
+            (member, trouble) = match self.attempt_across(sink, member, begun, &mut held).await {
                 Ok(ended) => break ended,
                 Err(troubled) => troubled,
             };
@@ -153,6 +157,7 @@ impl Router {
         sink: &impl ReplySink,
         mut member: Member,
         begun: Instant,
+        held: &mut Option<Held>,
     ) -> Result<Ended, (Member, Trouble)> {
         member.segment.iter_mut().for_each(|segment| segment.response.clear_replies());
         let fail = |member: Member, outcome, error| member.refused(outcome, error).answer(self);
@@ -185,6 +190,18 @@ impl Router {
                     return Ok(Ok(member.divided(records_max)));
                 }
                 Verdict::Apart => member.is_alone = true,
+                Verdict::Cramped => {
+                    *held = None;
+                    match self.raise_room(sink, &mut member).await {
+                        Ok(raised) => *held = Some(raised),
+                        Err(Denial::HungUp) => {}
+                        Err(Denial::NoRoom) => {
+                            return Ok(Err(
+                                member.refused(Outcome::Done, Reply::error(NoRoom::TEXT))
+                            ));
+                        }
+                    }
+                }
                 Verdict::Again if begun.elapsed() < CONTENDED_MAX.max(self.forward_timeout()) => {}
                 Verdict::Again => {
                     return Ok(Err(member.refused(Outcome::Unavailable, Reply::error(LOCKED))));

@@ -1,6 +1,6 @@
 //! A transaction on its way through batches.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keyspace::across::{KeyId, Reach};
@@ -36,6 +36,9 @@ pub(crate) struct Member {
     pub(crate) is_alone: bool,
     /// A replica has predicted one of its replies wrongly, also with its keys locked, so its calls go to the leaders.
     pub(crate) is_unpredictable: bool,
+    /// By shard: the room for its replies beyond the usual one, and what its last attempt has asked for.
+    pub(crate) room: BTreeMap<u32, usize>,
+    pub(crate) wanted: BTreeMap<u32, usize>,
     was_mispredicted: bool,
     setbacks: u32,
     conflicts: u32,
@@ -62,6 +65,8 @@ pub(crate) enum Verdict {
     Again,
     /// Not executed; it has to run without the other members, and a pipeline in pieces.
     Apart,
+    /// Not executed; it needs the room that it has `wanted`.
+    Cramped,
     /// Not executed, because of this shard.
     Troubled(u32, Status),
     Unknown,
@@ -102,6 +107,8 @@ impl Member {
             awaits_outcome: false,
             is_alone: false,
             is_unpredictable: false,
+            room: BTreeMap::new(),
+            wanted: BTreeMap::new(),
             was_mispredicted: false,
             setbacks: 0,
             conflicts: 0,
@@ -121,8 +128,10 @@ impl Member {
 
     /// Its segment, to be sent again in pieces of so many records.
     pub(crate) fn divided(self, records_max: usize) -> Box<Segment> {
+        let wanted_bytes = self.wanted.values().copied().max().unwrap_or(0);
         let mut segment = self.into_segment();
         segment.response.clear_replies();
+        segment.response.wanted_bytes = wanted_bytes;
         segment.response.outcome = Outcome::TooLong(u32::try_from(records_max).unwrap_or(u32::MAX));
         segment
     }

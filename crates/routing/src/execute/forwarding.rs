@@ -12,7 +12,8 @@ use crate::router::{LEADER_POLL, Router};
 use metrics::report::Report;
 use metrics::stats::count;
 use shard::{
-    Outcome, ReplySink, RunAs, Seen, Segment, TaskReplySink, UNRELEASED_BYTES_MAX, lost_segment,
+    Outcome, ReplySink, RunAs, Seen, Segment, TaskReplySink, UNRELEASED_BYTES_MAX, WriteWindow,
+    lost_segment,
 };
 
 /// Sends a request to another node, and does here what that leader would have done for a client of its own.
@@ -24,6 +25,11 @@ pub(super) async fn forward(
     deadline: Instant,
 ) -> Box<Segment> {
     count(&router.metrics.stats.forwarded, 1);
+    let mut place = None;
+    if WriteWindow::concerns(&segment.request) {
+        // Large writes wait here, where they are already, instead of in the leader's memory.
+        place = Some(Box::pin(router.siblings.window(shard).enter(&segment.request)).await);
+    }
     let is_single_redis = router.mode().is_single_redis();
     let server = router.shard.script_server();
     segment.response.report =
@@ -37,6 +43,7 @@ pub(super) async fn forward(
     segment.return_to = Some(return_to);
     router.links.send(leader, shard, segment, deadline);
     let mut segment = finished.await.unwrap_or_else(lost_segment);
+    drop(place);
     if let Some(trace) = &mut trace {
         conclude(router, sink, trace, &mut segment, deadline).await;
     }

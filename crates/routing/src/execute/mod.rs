@@ -10,6 +10,7 @@ mod in_doubt;
 mod pieces;
 mod pop;
 mod put_back;
+pub(crate) mod room;
 mod split;
 mod spread;
 mod witnesses;
@@ -23,6 +24,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::in_doubt::send_releases;
 pub(crate) use self::pieces::Refused;
+use self::room::{Denial, Room};
 use crate::local_clients::RequestGrouping;
 use crate::router::{LEADER_POLL, Router};
 
@@ -131,6 +133,32 @@ impl Router {
         mut segment: Box<Segment>,
         deadline: &mut Instant,
     ) -> Box<Segment> {
+        let mut room = Room::offer(self.shard.memory(), &mut segment);
+        loop {
+            segment = self.route_within_room(sink, shard, segment, deadline).await;
+            if !room.is_too_little(segment.response.outcome) {
+                break;
+            }
+            let left = deadline.saturating_duration_since(Instant::now());
+            segment.response.outcome = Outcome::Pending;
+            // Boxed, or every connection's future would have room for it.
+            match Box::pin(room.raise(self.shard.memory(), sink, &mut segment)).await {
+                Ok(()) => *deadline = Instant::now() + left,
+                Err(Denial::NoRoom) => break self.shard.refuse_for_memory(&mut segment),
+                Err(Denial::HungUp) => break segment = self.unavailable(segment, HUNG_UP),
+            }
+        }
+        room.end(&mut segment);
+        segment
+    }
+
+    async fn route_within_room(
+        &self,
+        sink: &impl ReplySink,
+        shard: u32,
+        mut segment: Box<Segment>,
+        deadline: &mut Instant,
+    ) -> Box<Segment> {
         let mut begun = Instant::now();
         let moving_until = begun + self.timeout(MOVING_MAX);
         loop {
@@ -151,7 +179,10 @@ impl Router {
                     segment.refuse(outcome, &cause.reply(), &self.metrics.errors);
                     return segment;
                 }
-                Outcome::WatchOutdated | Outcome::SpansShards | Outcome::TooLong(_) => {
+                Outcome::WatchOutdated
+                | Outcome::SpansShards
+                | Outcome::TooLong(_)
+                | Outcome::Partial(_) => {
                     return segment;
                 }
                 Outcome::Moved if !split::belongs_to(self, shard, &segment.request) => {
@@ -162,6 +193,7 @@ impl Router {
                 | Outcome::NotLeader
                 | Outcome::Pending
                 | Outcome::Unavailable
+                | Outcome::NoMemory
                 | Outcome::Locked => {}
             }
             if sink.has_hung_up().await {
@@ -178,6 +210,10 @@ impl Router {
             {
                 // It was blocked at a leader until now, so the search for a new one begins here.
                 *deadline = now + self.forward_timeout();
+            }
+            if now >= *deadline && outcome == Outcome::NoMemory {
+                self.shard.refuse_for_memory(&mut segment);
+                return segment;
             }
             // Without a quorum, this node does not learn of a new leader either.
             if now >= *deadline || (shard == self.shard.id() && self.shard.has_lost_quorum()) {
@@ -204,6 +240,12 @@ impl Router {
             !segment.response.outcome.may_have_run(),
             "what may have run is not sent again"
         );
+        if segment.request.is_local {
+            segment = Box::pin(self.shard.execute_local(sink, segment)).await;
+            if segment.request.is_local {
+                return segment;
+            }
+        }
         let leads = self.leads(shard);
         match segment.request.watch().map(|watch| watch.before_attempt(leads, self.watch_epoch())) {
             None | Some(WatchVerdict::Holds) => {}
@@ -263,7 +305,7 @@ impl Router {
             self.redirection(request.client, slot?, self.shard.id(), RequestGrouping::Alone)
         };
         if let Some(moved) = find_redirection() {
-            moved.encode(request.protocol, &mut response.out);
+            moved.encode(request.protocol, response.out.buffer());
         }
     }
 }

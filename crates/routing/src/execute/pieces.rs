@@ -129,10 +129,10 @@ mod tests {
     fn wait_does_not_use_an_index_of_another_shards_log() {
         let mut whole = Response::default();
         for (index, is_ours) in [(7, true), (1_000, false)] {
-            let mut piece = Response::done("+OK\r\n".into());
+            let mut piece = Response::done(bytes::BytesMut::from("+OK\r\n"));
             piece.index = index;
             append(&mut whole, piece, is_ours);
         }
-        assert_eq!((whole.index, &whole.out[..]), (7, &b"+OK\r\n+OK\r\n"[..]));
+        assert_eq!((whole.index, whole.out.start()), (7, &b"+OK\r\n+OK\r\n"[..]));
     }
 }

@@ -56,7 +56,8 @@ impl Router {
 
 /// Whether a finished pop has removed anything.
 pub(super) fn has_popped(pop: &Segment) -> bool {
-    pop.response.out.starts_with(b"*") && !pop.response.out.starts_with(b"*-1")
+    let reply = pop.response.out.start();
+    reply.starts_with(b"*") && !reply.starts_with(b"*-1")
 }
 
 fn undoing(popped: &Segment) -> Option<Box<Segment>> {

@@ -6,7 +6,7 @@ mod silence;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ::proto::forward::forward_server::Forward;
@@ -14,12 +14,15 @@ use ::proto::forward::{
     self as proto, ExecuteRequest, ExecuteResponse, FollowLeaderRequest, Leader, PublishRequest,
     PublishResponse,
 };
+use futures::future::Either;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
+use memory::{Held, NoRoom};
 use prost::Message;
 use raft::{NodeId, uptime};
 use shard::{
-    BeyondMemory, BlockedNote, Hangups, Outcome, Receipt, RequestReplySink, TaskReplySink, Ticket,
+    BeyondMemory, BlockedNote, Hangups, Outcome, Receipt, Replies, RequestReplySink, TaskReplySink,
+    Ticket, WatchFlag,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,6 +31,7 @@ use tonic::{Request, Response, Status, Streaming};
 use self::sessions::{Sessions, Watched};
 use self::silence::Silence;
 use crate::links::REQUESTS_MAX;
+use crate::long_messages::{self, ArrivingRequests, Interleaved, Sent};
 use crate::router::Router;
 
 /// Responses that wait to be sent on one stream.
@@ -59,9 +63,9 @@ impl Forward for ForwardService {
         if router.shard.group().level() < base::level::TRANSACTIONS {
             return Err(Status::unavailable("the shard's feature level is too low"));
         }
-        let (responses, outgoing) = mpsc::channel(RESPONSES_MAX);
+        let (responses, outgoing) = Interleaved::channel(RESPONSES_MAX);
         base::spawn(serve(router.clone(), caller.node, request.into_inner(), responses));
-        Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
+        Ok(Response::new(Box::pin(outgoing.map(Ok))))
     }
 
     async fn follow_leader(
@@ -172,7 +176,7 @@ async fn serve(
     router: Arc<Router>,
     caller: NodeId,
     mut requests: Streaming<ExecuteRequest>,
-    responses: mpsc::Sender<Result<ExecuteResponse, Status>>,
+    responses: mpsc::Sender<Sent<ExecuteResponse>>,
 ) {
     let shared = Arc::<Requests>::default();
     shared.hangups.checked(uptime());
@@ -186,22 +190,21 @@ async fn serve(
     // As those: bounded by the other node's batches, and by the keys of its blocked clients.
     let mut steps = FuturesUnordered::new();
     let (mut notes, mut silence) = (FuturesUnordered::new(), Silence::of(caller));
+    let mut arriving = ArrivingRequests::default();
     loop {
         let unanswered = in_flight.len() + waiting.len() + steps.len();
         shared.unanswered.store(unanswered, Ordering::Relaxed);
-        let response: Option<ExecuteResponse> = tokio::select! {
+        let response: Option<Sent<ExecuteResponse>> = tokio::select! {
             biased;
             // Sent before the response that may follow at once.
-            Some(note) = notes.next() => note,
-            Some(response) = waiting.next() => {
-                let response: ExecuteResponse = response;
-                sessions.tickets.remove(&response.id);
+            Some(note) = notes.next() => Option::map(note, Sent::Short),
+            Some((id, response)) = waiting.next() => {
+                sessions.tickets.remove(&id);
                 Some(response)
             }
             Some(response) = steps.next() => Some(response),
-            Some(response) = in_flight.next() => {
-                let response: ExecuteResponse = response;
-                shared.hangups.remove(response.id);
+            Some((id, response)) = in_flight.next() => {
+                shared.hangups.remove(id);
                 Some(response)
             }
             () = silence.begun(&router), if !waiting.is_empty() && router.mode().is_single_redis() => {
@@ -212,40 +215,89 @@ async fn serve(
             request = requests.message(), if in_flight.len() < REQUESTS_MAX => {
                 // A broken stream ends like a finished one: the sender decides what its requests'
                 // outcomes are.
-                let Ok(Some(request)) = request else { return };
-                // An ending from a newer version also ends the wait: such a message has no
-                // operations, so it is not a request.
-                if request.ending != 0 {
-                    sessions.end_wait(&request);
+                let Ok(Some(mut request)) = request else { return };
+                if request.whole_bytes > 0 {
+                    // A sender that gets no keepalives takes this node for stalled.
+                    shared.is_receiving.store(true, Ordering::Relaxed);
+                    arriving.add(request, router.shard.memory());
                     continue;
                 }
-                if request.unwatch {
-                    sessions.unwatch(request.session);
-                    continue;
+                match request.has_parts.then(|| arriving.complete(&mut request)).transpose() {
+                    Err(NoRoom) => Some(Sent::Short(no_memory(&request))),
+                    Ok(_) if sessions.take_notice(&request) => None,
+                    Ok(held) if !request.step.is_empty() => {
+                        steps.push(sessions.step(request, held));
+                        None
+                    }
+                    Ok(_) if request.block_ms.is_some() => {
+                        let (sender, note) = oneshot::channel();
+                        notes.push(blocked_response(request.id, note));
+                        let ticket = router.shard.ticket(Some(sender));
+                        sessions.tickets.insert(request.id, ticket.clone());
+                        let sink = shared.sink(request.id);
+                        waiting.push(respond(router.clone(), sink, request, Watched::No, Some(ticket)));
+                        None
+                    }
+                    Ok(held) => {
+                        let (watch, sink) = (sessions.prepare(&request), shared.sink(request.id));
+                        let responding = respond(router.clone(), sink, request, watch, None);
+                        in_flight.push(apart_if(held.is_some(), held, responding));
+                        None
+                    }
                 }
-                if !request.step.is_empty() {
-                    steps.push(sessions.step(request));
-                    continue;
-                }
-                if request.block_ms.is_some() {
-                    let (sender, note) = oneshot::channel();
-                    notes.push(blocked_response(request.id, note));
-                    let ticket = router.shard.ticket(Some(sender));
-                    sessions.tickets.insert(request.id, ticket.clone());
-                    let sink = shared.sink(request.id);
-                    waiting.push(answer(router.clone(), sink, request, Watched::No, Some(ticket)));
-                    continue;
-                }
-                let (watch, sink) = (sessions.prepare(&request), shared.sink(request.id));
-                in_flight.push(answer(router.clone(), sink, request, watch, None));
-                None
             }
         };
         if let Some(response) = response
-            && responses.send(Ok(response)).await.is_err()
+            && responses.send(response).await.is_err()
         {
             return;
         }
+    }
+}
+
+/// Runs work that `may_be_long` in a task of its own, so that the stream's other requests do not wait for it. That task
+/// has `held`, and ends when the result is dropped.
+fn apart_if<T: Send + 'static>(
+    may_be_long: bool,
+    held: Option<Held>,
+    work: impl Future<Output = T> + Send + 'static,
+) -> impl Future<Output = T> {
+    if !may_be_long {
+        return Either::Left(work);
+    }
+    let (mut sender, result) = oneshot::channel();
+    base::spawn(async move {
+        tokio::select! {
+            biased;
+            () = sender.closed() => {}
+            result = work => drop(sender.send(result)),
+        }
+        drop(held);
+    });
+    Either::Right(async {
+        match result.await {
+            Ok(result) => result,
+            // The node stops, and the stream with it.
+            Err(_) => std::future::pending().await,
+        }
+    })
+}
+
+/// The response to a request whose parts were dropped. One without operations is a step.
+fn no_memory(request: &ExecuteRequest) -> ExecuteResponse {
+    use ::proto::transaction::{Answer, Status};
+    let (outcome, answer) = match request.ops.is_empty() {
+        true => (
+            proto::Outcome::Done,
+            Answer { status: Status::Full.into(), ..Answer::default() }.encode_to_vec(),
+        ),
+        false => (proto::Outcome::NoMemory, Vec::new()),
+    };
+    ExecuteResponse {
+        id: request.id,
+        outcome: outcome.into(),
+        answer: answer.into(),
+        ..ExecuteResponse::default()
     }
 }
 
@@ -256,6 +308,8 @@ struct Requests {
     hangups: Arc<Hangups>,
     /// Number of unanswered requests.
     unanswered: AtomicUsize,
+    /// A part of one has arrived since the last keepalive.
+    is_receiving: AtomicBool,
 }
 
 impl Requests {
@@ -267,14 +321,14 @@ impl Requests {
 /// Sends keepalives while the other node waits for responses. Ends with the stream.
 async fn send_keepalives(
     requests: Arc<Requests>,
-    responses: mpsc::WeakSender<Result<ExecuteResponse, Status>>,
+    responses: mpsc::WeakSender<Sent<ExecuteResponse>>,
 ) {
     let (mut checked_at, mut has_unanswered) = (uptime(), true);
     while let Some(responses) = responses.upgrade() {
         requests.hangups.checked(checked_at);
         if has_unanswered {
             // If there is no room, responses are waiting, which serve the same purpose.
-            let _ = responses.try_send(Ok(ExecuteResponse::default()));
+            let _ = responses.try_send(Sent::Short(ExecuteResponse::default()));
         }
         drop(responses);
         base::tick(Hangups::CHECK_INTERVAL).await;
@@ -282,7 +336,8 @@ async fn send_keepalives(
             tokio::time::sleep(READ_BACKLOG).await;
         }
         checked_at = uptime();
-        has_unanswered = requests.unanswered.load(Ordering::Relaxed) > 0;
+        has_unanswered = requests.is_receiving.swap(false, Ordering::Relaxed)
+            || requests.unanswered.load(Ordering::Relaxed) > 0;
     }
 }
 
@@ -300,12 +355,25 @@ async fn blocked_response(
     })
 }
 
-async fn answer(
+/// Returns the request's id too.
+async fn respond(
     router: Arc<Router>,
     sink: RequestReplySink,
     request: ExecuteRequest,
     watched: Watched,
     ticket: Option<Arc<Ticket>>,
+) -> (u64, Sent<ExecuteResponse>) {
+    let (id, takes_parts, mut replies) = (request.id, request.room_bytes > 0, Default::default());
+    let response = answer(&router, &sink, request, (watched, ticket), &mut replies).await;
+    (id, long_messages::response(response, replies, takes_parts))
+}
+
+async fn answer(
+    router: &Router,
+    sink: &RequestReplySink,
+    request: ExecuteRequest,
+    (watched, ticket): (Watched, Option<Arc<Ticket>>),
+    replies: &mut (Replies, Option<Held>),
 ) -> ExecuteResponse {
     let id = request.id;
     let not_leader = ExecuteResponse {
@@ -340,41 +408,53 @@ async fn answer(
         router.shard.execute(&TaskReplySink, segment).await;
         return not_leader;
     }
-    if !router.leads(request.shard) {
-        return not_leader;
-    }
+    let watch = if let Watched::Exec(flag) = watched { Some(flag) } else { None };
+    let response = execute(router, sink, request, (watch, ticket), replies).await;
+    response.map_or(not_leader, |response| ExecuteResponse { id, ..response })
+}
+
+/// Executes a request with commands; `None`: it was not executed, and should be sent again.
+async fn execute(
+    router: &Router,
+    sink: &RequestReplySink,
+    request: ExecuteRequest,
+    (watch, ticket): (Option<Arc<WatchFlag>>, Option<Arc<Ticket>>),
+    (replies, held): &mut (Replies, Option<Held>),
+) -> Option<ExecuteResponse> {
+    router.leads(request.shard).then_some(())?;
     let read_timeout = match request.waits_on {
         true => Duration::MAX,
         false => Duration::from_millis(request.timeout_ms.into()),
     };
-    let watch = if let Watched::Exec(flag) = watched { Some(flag) } else { None };
-    let mut segment = match router.shard.admit(request, ticket, watch) {
-        Ok(segment) => segment,
-        Err(why) => {
-            tracing::warn!("refused a malformed request from another node: {why}");
-            return not_leader;
-        }
+    let admitted = router.shard.admit(request, ticket, watch);
+    let mut segment = admitted
+        .inspect_err(|why| tracing::warn!("refused a malformed request from another node: {why}"))
+        .ok()?;
+    let with = |outcome: proto::Outcome| ExecuteResponse {
+        outcome: outcome.into(),
+        ..ExecuteResponse::default()
     };
     match router.shard.beyond_memory(&segment.request) {
         BeyondMemory::All(shortage) => {
             segment.refuse(Outcome::Done, &shortage.reply(), &router.metrics.errors);
-            return ExecuteResponse { replies: segment.response.out.freeze(), ..done };
+            *replies = segment.response.out;
+            return Some(with(proto::Outcome::Done));
         }
         // That is refused as a whole, and then sent command by command.
         BeyondMemory::Some if router.mode().forwards() => {
-            return ExecuteResponse { outcome: proto::Outcome::SpansShards.into(), ..done };
+            return Some(with(proto::Outcome::SpansShards));
         }
         BeyondMemory::Some | BeyondMemory::Nothing => {}
     }
     let (before, only_reads) = (router.shard.visible_index(), !segment.request.has_writes());
-    let executing = router.shard.execute(&sink, segment);
-    let segment = match only_reads {
+    let executing = router.shard.execute(sink, segment);
+    let mut segment = match only_reads {
         // By then, the caller has given up.
-        true => match tokio::time::timeout(read_timeout, executing).await {
-            Ok(segment) => segment,
-            Err(_) => return not_leader,
-        },
+        true => tokio::time::timeout(read_timeout, executing).await.ok()?,
         false => executing.await,
     };
-    ExecuteResponse { id, ..segment.into_response_message(before, &router.metrics) }
+    *held = segment.response.held.take();
+    let response;
+    (response, *replies) = segment.into_response_message(before, &router.metrics);
+    Some(response)
 }

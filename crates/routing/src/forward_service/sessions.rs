@@ -6,11 +6,13 @@ use std::sync::Arc;
 use ::proto::forward::{self as proto, ExecuteRequest, ExecuteResponse};
 use ::proto::transaction::Step;
 use ::proto::transaction::step::Action;
+use memory::Held;
 use prost::Message;
 use shard::{Ending, Hangups, Segment, Ticket, Watch, WatchFlag, WatchedKey};
 
 use crate::across::encoded;
 use crate::links::REQUESTS_MAX;
+use crate::long_messages::{self, Sent};
 use crate::router::Router;
 
 /// The watches and waits of the other node's clients.
@@ -62,8 +64,9 @@ impl Sessions {
     pub(super) fn step(
         &self,
         request: ExecuteRequest,
-    ) -> impl Future<Output = ExecuteResponse> + use<> {
-        let (router, id) = (self.router.clone(), request.id);
+        held: Option<Held>,
+    ) -> impl Future<Output = Sent<ExecuteResponse>> + use<> {
+        let (router, id, takes_parts) = (self.router.clone(), request.id, request.room_bytes > 0);
         // The default has no action, and is refused.
         let step = Step::decode(request.step).ok().filter(|_| request.shard == router.shard.id());
         let step = step.unwrap_or_default();
@@ -77,15 +80,25 @@ impl Sessions {
             }
             _ => Vec::new(),
         };
-        async move {
-            let answer = encoded(&router.answer_step(step, flags).await);
-            ExecuteResponse {
-                id,
-                outcome: proto::Outcome::Done.into(),
-                answer,
-                ..ExecuteResponse::default()
-            }
+        let has_commands =
+            matches!(&step.action, Some(Action::Run(run)) if !run.commands.is_empty());
+        super::apart_if(has_commands || held.is_some(), held, async move {
+            let (answer, outcome) =
+                (encoded(&router.answer_step(step, flags).await), proto::Outcome::Done.into());
+            let response = ExecuteResponse { id, outcome, answer, ..ExecuteResponse::default() };
+            long_messages::response(response, Default::default(), takes_parts)
+        })
+    }
+
+    /// Carries out a message that gets no response; `false`: it is none.
+    pub(super) fn take_notice(&mut self, request: &ExecuteRequest) -> bool {
+        // An ending from a newer version also ends the wait: such a message has no operations, so it is not a request.
+        if request.ending != 0 {
+            self.end_wait(request);
+        } else if request.unwatch {
+            self.unwatch(request.session);
         }
+        request.ending != 0 || request.unwatch
     }
 
     fn watch(&mut self, request: &ExecuteRequest) -> Watched {
@@ -126,7 +139,7 @@ impl Sessions {
 
     /// Ends a wait, or cancels a request that has not been executed yet. Has no effect if the
     /// response is on its way.
-    pub(super) fn end_wait(&self, request: &ExecuteRequest) {
+    fn end_wait(&self, request: &ExecuteRequest) {
         let ending = match request.ending() {
             // The getter returns `None` for an ending that it does not know.
             proto::Ending::None | proto::Ending::Gone => Ending::Gone,
@@ -145,7 +158,7 @@ impl Sessions {
         self.hangups.add(request.id);
     }
 
-    pub(super) fn unwatch(&mut self, session: u64) {
+    fn unwatch(&mut self, session: u64) {
         self.have_waited.remove(&session);
         if let Some(watch) = self.watches.remove(&session) {
             self.router.shard.unwatch(&watch.keys, &watch.flag);

@@ -1,15 +1,16 @@
 //! Commands about several shards that need no transaction, for clients that are served by forwarding (`redirect =
 //! forward`).
 //!
-//! SCAN asks the shards of the next slots (`scan`). DBSIZE and RANDOMKEY ask every shard (`counts`), as do SCRIPT LOAD,
-//! EXISTS and KILL (`scripts`), and searches in every mode (`search`). A server's command can read a key of any shard
-//! ([`read_key`]).
+//! SCAN asks the shards of the next slots (`scan`). DBSIZE and RANDOMKEY ask every shard (`counts`), as do KEYS in a
+//! large database, SCRIPT LOAD, EXISTS and KILL (`scripts`), and searches in every mode (`search`). A server's command
+//! can read a key of any shard ([`read_key`]).
 //!
 //! Invariant: a shard answers only if it owns every slot that it is asked about, from before it
 //! reads until after. So each slot is answered for exactly once, even while slots move. Decision
 //! 0015.
 
 mod counts;
+mod room;
 mod scan;
 mod scripts;
 mod search;
@@ -17,24 +18,36 @@ mod search;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use keyspace::command::{Coverage, DatabaseCommand, Flags, Group};
 use keyspace::slot::{SLOTS, slot_of};
 use keyspace::{Args, Command, Run, encode_slots};
+use memory::NoRoom;
 use resp::{Protocol, Reply, Value};
 use tokio::time::Instant;
 
+pub use self::room::Gathered;
+use self::room::SharedRoom;
 pub use self::search::{MayRead, Searcher, search};
 pub use crate::any_slots::covers_all_shards;
 use crate::router::Router;
 use parking_lot::Mutex;
 use shard::{Outcome, RunAs, ScriptUser, Segment, TaskReplySink, UnknownCause};
 
-/// Whether a command runs here, instead of in a transaction across shards.
-pub fn needs_no_transaction(command: &Command) -> bool {
+/// KEYS locks all shards only while each has at most so many keys, which takes some milliseconds.
+const LOCKED_KEYS_MAX: usize = 20_000;
+
+/// Whether a command for a database runs here, instead of in a transaction across shards.
+pub fn needs_no_transaction(router: &Router, command: &Command, db: u8) -> bool {
     match command.spec.coverage {
+        // A gateway has no keys to judge by.
+        Coverage::Database(DatabaseCommand::Keys) => {
+            router.any_slots().shard().is_none()
+                && (router.is_gateway() || router.shard.keyspace().len(db) > LOCKED_KEYS_MAX)
+        }
         Coverage::Database(which) => {
             matches!(
                 which,
@@ -55,11 +68,12 @@ pub fn run(
     script_user: Option<ScriptUser>,
     command: &'static Command,
     args: Args<'_>,
-) -> BoxFuture<'static, Reply<'static>> {
+) -> BoxFuture<'static, Gathered> {
     let client = ShardClient::new(router, db, script_user);
     let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
     async move {
-        match command.spec.coverage {
+        let reply = match command.spec.coverage {
+            Coverage::Database(DatabaseCommand::Keys) => keys(&client, &args[1]).await,
             Coverage::Database(DatabaseCommand::RandomKey) => counts::random_key(&client).await,
             Coverage::Database(DatabaseCommand::Size) => counts::size(&client).await,
             Coverage::Database(DatabaseCommand::Scan) => {
@@ -68,9 +82,25 @@ pub fn run(
             _ if command.spec.flags.has(Flags::KILLS_SCRIPT) => scripts::kill(&client, &args).await,
             Coverage::Scripts => scripts::run(&client, &args).await,
             _ => unreachable!("{} needs a transaction", command.spec.name),
-        }
+        };
+        client.into_gathered(reply)
     }
     .boxed()
+}
+
+async fn keys(client: &ShardClient, pattern: &[u8]) -> Reply<'static> {
+    let args_for = |_, slots: &[u16]| {
+        vec![b"ringfort.keys".to_vec(), encode_slots_argument(slots), pattern.to_vec()]
+    };
+    let answers = client.execute_on_owners(0..SLOTS, args_for).await;
+    let failure = client.failure(answers.iter().map(|(_, answer)| answer), false);
+    let join = move || {
+        let keys = |(_, answer)| if let Value::Array(keys) = answer { keys } else { Vec::new() };
+        failure.unwrap_or_else(|| {
+            Reply::Array(answers.into_iter().flat_map(keys).map(reply).collect())
+        })
+    };
+    client.room.work(client.bytes.load(Ordering::Relaxed), join).await
 }
 
 /// Runs a step of SCAN over some slots of the cluster (CLUSTERSCAN). `args` are the cursor and the options.
@@ -101,11 +131,20 @@ struct ShardClient {
     script_user: Option<ScriptUser>,
     /// Set when the outcome of a part is unknown.
     unknown: Mutex<Option<UnknownCause>>,
+    room: SharedRoom,
+    /// The size of the replies to its parts.
+    bytes: AtomicUsize,
 }
 
 impl ShardClient {
     fn new(router: &Arc<Router>, db: u8, script_user: Option<ScriptUser>) -> ShardClient {
-        ShardClient { router: router.clone(), db, script_user, unknown: Mutex::default() }
+        let room = SharedRoom::new(router.shard.memory(), router.topology().shards().len());
+        let (unknown, bytes) = Default::default();
+        ShardClient { router: router.clone(), db, script_user, unknown, room, bytes }
+    }
+
+    fn into_gathered(self, reply: Reply<'static>) -> Gathered {
+        self.room.into_gathered(reply, self.bytes.into_inner())
     }
 
     /// The error reply if a shard failed; `None`: all succeeded.
@@ -129,9 +168,19 @@ impl ShardClient {
             Run::Draft(_) => request.script(self.db, args, false, RunAs(self.script_user.clone())),
             _ => request.write(self.db, args, false),
         }
-        let mut deadline = Instant::now() + self.router.forward_timeout();
-        let mut response =
-            self.router.route(&TaskReplySink, shard, segment, &mut deadline).await.response;
+        while matches!(segment.response.outcome, Outcome::Pending | Outcome::Partial(_)) {
+            let Ok(room) = self
+                .room
+                .for_part(segment.response.wanted_bytes.max(segment.request.room + 1))
+                .await
+            else {
+                return Some(Value::Error(NoRoom::TEXT.into()));
+            };
+            (segment.request.room, segment.response.outcome) = (room, Outcome::Pending);
+            let mut deadline = Instant::now() + self.router.forward_timeout();
+            segment = self.router.route(&TaskReplySink, shard, segment, &mut deadline).await;
+        }
+        let mut response = segment.response;
         // A search is logged as a whole.
         if command.spec.group != Group::Search {
             self.router.metrics.log_commands(std::mem::take(&mut response.logged), "", b"");
@@ -142,7 +191,9 @@ impl ShardClient {
             _ => {}
         }
         let broken = || Value::Error("ERR another node sent a malformed reply".into());
-        Some(response.into_replies().next().unwrap_or_else(broken))
+        let bytes = response.out.len();
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        Some(self.room.work(bytes, || response.into_replies().next()).await.unwrap_or_else(broken))
     }
 
     /// Runs a command on the owners of `slots`, which ascend, until every slot was answered for

@@ -7,32 +7,30 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::long_work;
 use base::random::random_u64;
 use futures::future::join_all;
 use keyspace::command::Flags;
 use keyspace::slot::SLOTS;
 use keyspace::{Args, Command, encode_ranges};
+use memory::Lane;
 use resp::{Protocol, Reply, Value};
-use search::{Budget, CursorRequest, Error, Joined, Part, Request, Round, Wait};
+use search::{Budget, CursorRequest, Error, Joined, Moment, Part, Request, Round, Wait};
 use shard::{Flaw, RunAs, ScriptUser, Segment, copying};
 use tokio::time::{Instant, sleep};
 
-use super::{ShardClient, encode_slots_argument, reply};
+use super::room::QUICK_BYTES_MAX;
+use super::{Gathered, ShardClient, encode_slots_argument, reply};
 use crate::router::Router;
 
 /// Rounds that may be repeated because slots or definitions have changed, and the delay before each.
 const INTERRUPTIONS_MAX: usize = 100;
 const RETRY_DELAY: Duration = Duration::from_millis(2);
 
-/// Parts of this size take a millisecond to join.
-const QUICK_BYTES_MAX: usize = 128 << 10;
-
 /// The key whose shard keeps the cursors.
 const CURSORS_KEY: &[u8] = b"";
 
 /// Whether a user may read all keys with a prefix.
-pub type MayRead = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
+pub type MayRead = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 /// Who searches.
 pub struct Searcher {
@@ -44,15 +42,17 @@ pub struct Searcher {
     pub user: Option<ScriptUser>,
     /// The user's permissions.
     pub may_read: MayRead,
+    /// Which data it searches.
+    pub moment: Moment,
 }
 
-/// Runs a command of the group Search that is in no transaction. Returns its reply, and about the size of that.
+/// Runs a command of the group Search that is in no transaction, or that one has left for later.
 pub async fn search(
     router: &Arc<Router>,
     searcher: Searcher,
     command: &Command,
     args: Args<'_>,
-) -> (Reply<'static>, usize) {
+) -> Gathered {
     let client = ShardClient::new(router, searcher.db, None);
     let mut searching = Searching { client, searcher, bytes: 0 };
     let answer = match command.spec.flags {
@@ -60,7 +60,7 @@ pub async fn search(
         flags if flags.has(Flags::NO_MULTI) => searching.read_cursor(args).await,
         _ => searching.read(args).await,
     };
-    (answer.unwrap_or_else(Reply::from), searching.bytes)
+    searching.client.room.into_gathered(answer.unwrap_or_else(Reply::from), searching.bytes)
 }
 
 struct Searching {
@@ -82,6 +82,10 @@ impl Searching {
 
     async fn read(&mut self, args: Args<'_>) -> search::Result<Reply<'static>> {
         let request = copying(args.iter().map(|arg| arg.len()).sum(), || Request::parse(args))?;
+        if self.searcher.moment != Moment::Now {
+            // Its transaction has checked the permissions, by the definitions of that moment.
+            return self.query(&request, args).await;
+        }
         self.authorize(&request).await?;
         let answer = self.query(&request, args).await;
         if answer.is_err() {
@@ -94,10 +98,10 @@ impl Searching {
     /// Checks the user's permissions by the leaders' definitions: this node's may be old, and a gateway has none.
     async fn authorize(&self, request: &Request<'_>) -> search::Result<()> {
         let Searcher { db, may_read, .. } = &self.searcher;
-        let Some(lookup) = request.definition_lookup(may_read) else { return Ok(()) };
+        let Some(lookup) = request.definition_lookup(&**may_read) else { return Ok(()) };
         for (_, answer) in self.ask(&Round::default(), &lookup).await {
             let definitions = Part::decode(bytes_of(&answer)?)?.into_definitions();
-            request.authorize(*db, &definitions.ok_or(Error::Interrupted)?, may_read)?;
+            request.authorize(*db, &definitions.ok_or(Error::Interrupted)?, &**may_read)?;
         }
         Ok(())
     }
@@ -110,6 +114,7 @@ impl Searching {
         let mut round = Round::new(self.client.router.topology().sole_owner().is_none());
         let (mut progress, mut interruptions) = (Progress { seen: 0, at: Instant::now() }, 0);
         loop {
+            round.moment = self.searcher.moment;
             let answers = self.ask(&round, args).await;
             // While slots move, the shard that has had them all answers for some only.
             if answers.len() > 1 && !std::mem::replace(&mut round.is_shared, true) {
@@ -117,9 +122,11 @@ impl Searching {
             }
             self.bytes =
                 answers.iter().map(|(_, answer)| bytes_of(answer).map_or(0, <[u8]>::len)).sum();
-            match self.join(request, &round, &answers) {
+            match self.join((request, args), &round, answers).await {
                 Ok(Ok(Joined::Reply(reply))) => return Ok(reply),
                 Ok(Ok(Joined::Cursor(mut later))) => {
+                    // Its rows are copied into a request as often again.
+                    self.client.room.double().await.map_err(|_| Error::TooLarge)?;
                     // Clients keep it in a signed integer, or in a double.
                     later.request.id = random_u64() >> 11 | 1;
                     self.ask_cursors(&mut later.request).await?;
@@ -182,39 +189,35 @@ impl Searching {
         answers
     }
 
-    /// Joins the answers, unless some shards have to be asked again. Long work does not hold up Raft's thread.
-    fn join(
+    /// Joins the answers: at once if that is quick, and otherwise on another thread.
+    async fn join(
         &self,
-        request: &Request<'_>,
+        (request, args): (&Request<'_>, Args<'_>),
         round: &Round,
-        answers: &[(u32, Value)],
-    ) -> search::Result<Result<Joined, Vec<(u32, Wait)>>> {
-        let join = |budget: Budget| {
-            let parts: Vec<Part> = answers
-                .iter()
-                .map(|(_, it)| Part::decode(bytes_of(it)?))
-                .collect::<Result<_, _>>()?;
-            let waits: Vec<_> = answers
-                .iter()
-                .zip(&parts)
-                .filter_map(|((shard, _), part)| Some((*shard, part.waits()?)))
-                .collect();
-            match waits.is_empty() {
-                true => search::join(
-                    request,
-                    (round, parts),
-                    self.searcher.protocol,
-                    &self.searcher.may_read,
-                    &budget,
-                )
-                .map(Ok),
-                false => Ok(Err(waits)),
-            }
-        };
-        match (self.bytes <= QUICK_BYTES_MAX).then(|| join(Budget::quick())) {
-            None | Some(Err(Error::TooLong)) => long_work::run(|| join(Budget::full())),
-            Some(joined) => joined,
+        answers: Vec<(u32, Value)>,
+    ) -> Join {
+        let (Searcher { protocol, may_read, .. }, memory) =
+            (&self.searcher, self.client.router.shard.memory());
+        let quickly = || join(request, (round, &answers), (*protocol, may_read), &Budget::quick());
+        match (self.bytes <= QUICK_BYTES_MAX).then(quickly) {
+            None | Some(Err(Error::TooLong)) => {}
+            Some(joined) => return joined,
         }
+        let turn = memory.turn(Lane::Search).await;
+        let (round, protocol, may_read) = (round.clone(), *protocol, may_read.clone());
+        let owned: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
+        // What exceeds the parts is not reserved, and each thread of the lane may take as much.
+        let bytes_max = 2 * self.bytes + memory.plan().work_bytes;
+        turn.run(move || {
+            let args: Vec<&[u8]> = owned.iter().map(Vec::as_slice).collect();
+            join(
+                &Request::parse(&args)?,
+                (&round, &answers),
+                (protocol, &may_read),
+                &Budget::full().within(bytes_max),
+            )
+        })
+        .await
     }
 
     /// Does what shards wait for. Returns whether the logs of all have passed the time of the request.
@@ -262,6 +265,27 @@ impl Searching {
             Reply::Error(text) => Err(Error::of_text(&text)),
             _ => Err(Error::Interrupted),
         }
+    }
+}
+
+/// The joined parts, or the shards that have to be asked again.
+type Join = search::Result<Result<Joined, Vec<(u32, Wait)>>>;
+
+fn join(
+    request: &Request<'_>,
+    (round, answers): (&Round, &[(u32, Value)]),
+    (protocol, may_read): (Protocol, &MayRead),
+    budget: &Budget,
+) -> Join {
+    let parts: Vec<Part> =
+        answers.iter().map(|(_, it)| Part::decode(bytes_of(it)?)).collect::<Result<_, _>>()?;
+    let waits =
+        answers.iter().zip(&parts).filter_map(|((shard, _), part)| Some((*shard, part.waits()?)));
+    match waits.collect::<Vec<_>>() {
+        waits if waits.is_empty() => {
+            search::join(request, (round, parts), protocol, &**may_read, budget).map(Ok)
+        }
+        waits => Ok(Err(waits)),
     }
 }
 

@@ -12,7 +12,7 @@ use self::load::Columns;
 use self::matched::{Matched, Need, Ranked};
 use crate::budget::Budget;
 use crate::definitions::Definitions;
-use crate::error::Result;
+use crate::error::{INDEX_TOO_LARGE, Result};
 use crate::evaluate::{Counts, Evaluation, Scoring, View};
 use crate::index::Statistics;
 use crate::part::{Body, Hit, Hits, Order, Part, Round};
@@ -44,6 +44,9 @@ pub fn answer(
     budget: &Budget,
 ) -> Result<Part> {
     let definition = &*source.views[0].index.definition;
+    if source.views[0].index.is_too_large && !request.accepts_unfinished() {
+        return Err(INDEX_TOO_LARGE.into());
+    }
     let dialect = request.options.dialect.or(Some(source.definitions.dialect()));
     let options = &Options { dialect, ..request.options.clone() };
     budget.limit(options.timeout_ms.unwrap_or(source.definitions.timeout_ms));

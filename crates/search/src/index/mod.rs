@@ -21,6 +21,7 @@ pub(crate) use self::cells::{Cells, GAP, numbers, points, sortable};
 pub(crate) use self::column::Column;
 pub(crate) use self::dictionary::Dictionary;
 use crate::document::Document;
+use crate::error::INDEX_TOO_LARGE;
 use crate::record::Record;
 use crate::schema::Definition;
 use crate::slots::SlotSet;
@@ -54,6 +55,8 @@ pub struct Index {
     entry_bytes: usize,
     /// The length of what all prefixes begin with.
     shared_key_bytes: usize,
+    /// It stands in for one that did not fit into the memory.
+    pub(crate) is_too_large: bool,
 }
 
 /// What an index knows of one record.
@@ -110,6 +113,13 @@ wire_struct!(Statistics {
     last_failure
 });
 
+impl Statistics {
+    /// Whether the index did not fit into the memory.
+    pub fn is_too_large(&self) -> bool {
+        self.last_failure.as_ref().is_some_and(|(text, _)| **text == *INDEX_TOO_LARGE.as_bytes())
+    }
+}
+
 impl Index {
     /// An index without records.
     pub fn new(definition: Arc<Definition>) -> Index {
@@ -133,7 +143,13 @@ impl Index {
             slots: SlotSet::default(),
             length: 0,
             entry_bytes: 0,
+            is_too_large: false,
         }
+    }
+
+    /// An empty index in place of one that did not fit into the memory. It says so at every search.
+    pub fn too_large(definition: Arc<Definition>) -> Index {
+        Index { is_too_large: true, ..Index::new(definition) }
     }
 
     /// Indexes a key's record in place of its earlier one; `None`: it has none. Unchanged fields cost little.
@@ -269,7 +285,10 @@ impl Index {
             vector_bytes: sum(|column| column.vectors().map_or(0, Vectors::bytes)),
             unlinked_vectors: sum(|column| column.vectors().map_or(0, Vectors::unlinked)),
             unscanned_slots: 0,
-            last_failure: self.last_failure.clone().filter(|_| !self.failed.is_empty()),
+            last_failure: match self.is_too_large {
+                true => Some((INDEX_TOO_LARGE.as_bytes().into(), b"N/A"[..].into())),
+                false => self.last_failure.clone().filter(|_| !self.failed.is_empty()),
+            },
         }
     }
 }

@@ -60,6 +60,7 @@ pub(super) fn index(bodies: Vec<Body>, protocol: Protocol) -> Result<Reply<'stat
     for body in bodies {
         let Body::Info(definition, one) = body else { return Err(Error::malformed()) };
         described = Some(definition);
+        let is_too_large = one.is_too_large();
         all = Statistics {
             documents: all.documents + one.documents,
             failures: all.failures + one.failures,
@@ -68,7 +69,7 @@ pub(super) fn index(bodies: Vec<Body>, protocol: Protocol) -> Result<Reply<'stat
             vector_bytes: all.vector_bytes + one.vector_bytes,
             unlinked_vectors: all.unlinked_vectors + one.unlinked_vectors,
             unscanned_slots: all.unscanned_slots + one.unscanned_slots,
-            last_failure: all.last_failure.or(one.last_failure),
+            last_failure: all.last_failure.filter(|_| !is_too_large).or(one.last_failure),
         };
     }
     let (own_name, arguments) = described.ok_or_else(Error::malformed)?;
@@ -90,6 +91,7 @@ pub(super) fn index(bodies: Vec<Body>, protocol: Protocol) -> Result<Reply<'stat
         .stop_words
         .map(|words| Reply::Array(words.iter().map(|word| bulk(word)).collect()));
     pairs.extend(stop_words.map(|words| ("stopwords_list", words)));
+    let failure = all.is_too_large().then(|| ("background indexing status", status("OOM failure")));
     let (error, key) = all.last_failure.unwrap_or_else(|| (b"N/A"[..].into(), b"N/A"[..].into()));
     let errors = [
         ("indexing failures", integer(all.failures)),
@@ -97,7 +99,7 @@ pub(super) fn index(bodies: Vec<Body>, protocol: Protocol) -> Result<Reply<'stat
         ("last indexing error key", bulk(&key)),
     ];
     pairs.extend([
-        ("Index Errors", map(errors)),
+        ("Index Errors", map(errors.into_iter().chain(failure))),
         ("unlinked_vectors", integer(all.unlinked_vectors)),
     ]);
     Ok(map(pairs))
@@ -206,7 +208,7 @@ fn sizes(all: &Statistics) -> Pairs {
     pairs.extend([
         ("hash_indexing_failures", integer(all.failures)),
         ("total_indexing_time", Reply::Double(0.0)),
-        ("indexing", integer((all.unscanned_slots > 0).into())),
+        ("indexing", integer((all.unscanned_slots > 0 && !all.is_too_large()).into())),
         ("percent_indexed", Reply::Double((1.0 - all.unscanned_slots as f64 / SLOTS).max(0.0))),
         ("number_of_uses", integer(0)),
         ("cleaning", integer(0)),

@@ -21,11 +21,11 @@ fn a_read_that_is_sent_again_skips_no_page_and_an_idle_cursor_ends() {
         let mut request = CursorRequest::parse(&words("FT.CURSOR READ i 7")).unwrap();
         request.token = token;
         let page = cursors
-            .run(&request.encode(), now_ms)
+            .run(&request.encode(), now_ms, usize::MAX)
             .and_then(|page| request.reply(&page, Protocol::Resp2));
         leaves(&page.unwrap_or_else(Into::into)).join(" ")
     };
-    cursors.run(&later.request.encode(), 0).unwrap();
+    cursors.run(&later.request.encode(), 0, usize::MAX).unwrap();
     for (token, page) in [
         (2, "2 n 2 n 3 7"),
         (2, "2 n 2 n 3 7"),
@@ -35,7 +35,7 @@ fn a_read_that_is_sent_again_skips_no_page_and_an_idle_cursor_ends() {
     ] {
         assert_eq!(read(&mut cursors, token, 100), page);
     }
-    cursors.run(&later.request.encode(), 0).unwrap();
+    cursors.run(&later.request.encode(), 0, usize::MAX).unwrap();
     assert_eq!(read(&mut cursors, 2, 101), "-Cursor not found");
     assert!(cursors.is_empty());
 }

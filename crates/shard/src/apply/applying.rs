@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use base::long_work;
-use bytes::BytesMut;
 use keyspace::entry::{EntryReader, Record, RecordReader};
 use keyspace::{Allowance, Call, Clock, KeyRef, PREFETCH_KEYS_MAX};
 use metrics::Meter;
@@ -75,7 +74,7 @@ pub(super) struct Applying<'a> {
     /// The listed waiters whose replies this replica keeps.
     pub(super) forwarded_waiters: BTreeMap<u64, Forwarded<'a>>,
     /// Those requests that were served, with their replies.
-    pub(super) forwarded_served: Vec<(Forwarded<'a>, BytesMut)>,
+    pub(super) forwarded_served: Vec<(Forwarded<'a>, crate::request::Replies)>,
 }
 
 impl<'a> Applying<'a> {
@@ -243,7 +242,9 @@ impl<'a> Applying<'a> {
             });
         }
         let data = Some(&*self.machine.keyspace);
-        interpreter::run(self, data, (request, response), meter).map(|()| Disposition::Deliver)
+        let memory = &self.machine.memory;
+        interpreter::run(self, data, (request, response), (meter, memory))
+            .map(|()| Disposition::Deliver)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use bytes::BytesMut;
 use keyspace::Call;
 use keyspace::entry::Record;
 use metrics::{Meter, Timed, report};
@@ -12,7 +11,7 @@ use resp::{ArgVec, Reply};
 use super::applying::{Applying, Disposition};
 use super::serving::{AttemptResult, Waiter};
 use crate::interpreter::known_command;
-use crate::request::{Outcome, Request, Response};
+use crate::request::{Outcome, Replies, Request, Response};
 
 impl<'a> Applying<'a> {
     /// Runs the one command of a request that may block.
@@ -26,14 +25,14 @@ impl<'a> Applying<'a> {
             return Err("the record of a blocking request is not a single command".into());
         };
         let calls = [Call { command: known_command(&args, false)?, args: &args, db }];
-        let (protocol, out) = (request.protocol, &mut response.out);
+        let (protocol, out, memory) = (request.protocol, &mut response.out, &self.machine.memory);
         let mut is_null = false;
         self.commands += 1;
         let mut timed = Timed::begin(meter, &calls);
         self.run(&calls, &mut |reply| {
             is_null = reply.is_null();
             let before = out.len();
-            reply.encode(protocol, out);
+            out.put(&reply, protocol, memory);
             timed.answered(&reply, out.len() - before);
         });
         if !is_null {
@@ -85,7 +84,7 @@ impl<'a> Applying<'a> {
         let Applying { machine, changes, .. } = self;
         let changed = changes.serving.as_ref().map_or(0, |serving| serving.changes());
         let awaited = changes.awaited_changes.len();
-        let mut out = BytesMut::new();
+        let mut out = Replies::default();
         let (mut result, mut error) = (AttemptResult::Nothing, None);
         let call = Call { command: waiter.command, args: &waiter.args, db: waiter.db };
         self.commands += 1;
@@ -95,7 +94,7 @@ impl<'a> Applying<'a> {
         let ran = machine.write(self.term, &[call], self.clock, changes, &mut |reply| {
             result = waiter.classify(&reply);
             if let Some(protocol) = protocol {
-                reply.encode(protocol, &mut out);
+                out.put(&reply, protocol, &machine.memory);
                 error = if let Reply::Error(text) = reply { Some(text.into_owned()) } else { None };
             }
         });

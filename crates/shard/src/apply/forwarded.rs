@@ -129,7 +129,9 @@ impl<'a> Applying<'a> {
                 };
                 self.machine.receipts.settle(number, response.map_or(Verdict::Lost, executed));
             }
-            Forwarded::Witnessed(subject, _) => self.machine.witness.note(subject, response, index),
+            Forwarded::Witnessed(subject, _) => {
+                self.machine.witness.note(subject, response.as_ref(), index)
+            }
         }
     }
 }

@@ -13,6 +13,7 @@ use cluster::migration::{Effect, MoveId, Step};
 use keyspace::entry::EntryReader;
 use keyspace::slot::{SLOTS, slot_of};
 use keyspace::{Call, Clock, Keyspace};
+use memory::Memory;
 use metrics::stats::count;
 use metrics::{Meter, Metrics};
 use prost::Message;
@@ -80,6 +81,8 @@ pub(crate) struct ShardMachine {
     pub consistency: Arc<Consistency>,
     /// The measurements.
     pub metrics: Arc<Metrics>,
+    /// The memory of the process.
+    pub memory: Arc<Memory>,
     /// Slows writes down for checkpoints.
     pub pacing: Pacing,
 }
@@ -162,6 +165,11 @@ impl Machine for ShardMachine {
         (self.keyspace.stored_bytes() + self.slots.staging_bytes()) as u64
     }
 
+    fn set_followers_memory(&self, spare_bytes: Option<u64>) {
+        let spare_bytes = spare_bytes.and_then(|bytes| usize::try_from(bytes).ok());
+        self.keyspace.set_followers_memory(spare_bytes.unwrap_or(usize::MAX));
+    }
+
     fn set_disk_full(&self, is_full: bool) {
         self.keyspace.set_disk_full(is_full);
     }
@@ -190,7 +198,7 @@ impl ShardMachine {
         boot: u64,
         (databases, slots): (u8, Slots),
         settings: Arc<Settings>,
-        metrics: Arc<Metrics>,
+        (metrics, memory): (Arc<Metrics>, Arc<Memory>),
     ) -> ShardMachine {
         let (keyspace, slots) = (Arc::new(Keyspace::new(databases)), Arc::new(slots));
         let blocked = Arc::new(Blocked::new(metrics.clone()));
@@ -207,7 +215,8 @@ impl ShardMachine {
             scripts: scripts.clone(),
         });
         ShardMachine {
-            pacing: Pacing::new(settings),
+            pacing: Pacing::new(settings, memory.clone()),
+            memory,
             across,
             batcher: Arc::new(batcher),
             receipts: Arc::new(Receipts::new(boot)),

@@ -1,4 +1,5 @@
-//! What apply does after each entry so that `maxmemory` bounds the process, not only the data.
+//! What apply does after each entry so that `maxmemory` bounds the process, not only the data. Without one, three
+//! quarters of the machine's memory stand in for it.
 //!
 //! - A checkpoint keeps the old value of each key that is written before it gets there. Under a flood of writes that is
 //!   most of the data. So apply waits while pins hold too much.
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use base::long_work;
 use keyspace::{Defragmenter, Keyspace};
+use memory::Memory;
 use parking_lot::Mutex;
 use settings::Settings;
 
@@ -32,6 +34,9 @@ const WAITS_MAX: usize = 32;
 /// The resident memory is looked at after this many bytes of entries.
 const CHECK_BYTES: usize = 1 << 20;
 
+/// The same for the budget.
+const MEASURE_BYTES: usize = 2 << 20;
+
 /// Defragmentation begins when the process exceeds the `maxmemory` of all its replicas by this share and by what an
 /// empty node takes under load, and has grown by a hundredth of it since the last sweep.
 const EXCESS_ONE_IN: u64 = 10;
@@ -48,6 +53,7 @@ static REPLICAS: AtomicU64 = AtomicU64::new(0);
 /// See the module's documentation.
 pub(crate) struct Pacing {
     settings: Arc<Settings>,
+    memory: Arc<Memory>,
     state: Mutex<State>,
 }
 
@@ -59,6 +65,11 @@ struct State {
     unpaced_bytes: usize,
     unwaited_bytes: usize,
     unchecked_bytes: usize,
+    /// The same since the process was last measured, and the size of the data then.
+    unmeasured_bytes: usize,
+    measured_data_bytes: usize,
+    /// The size that the data can reach without a `maxmemory`; 0: not known yet.
+    machine_limit: u64,
     /// Pages of large values that were copied since no pin was open. A pin may still hold the old ones.
     copied_bytes: usize,
     defragmenter: Defragmenter,
@@ -69,9 +80,9 @@ struct State {
 }
 
 impl Pacing {
-    pub(super) fn new(settings: Arc<Settings>) -> Pacing {
+    pub(super) fn new(settings: Arc<Settings>, memory: Arc<Memory>) -> Pacing {
         REPLICAS.fetch_add(1, Ordering::Relaxed);
-        Pacing { settings, state: Mutex::default() }
+        Pacing { settings, memory, state: Mutex::default() }
     }
 
     /// Called after an entry of this size. `in_flight` counts the later entries that this node has proposed.
@@ -81,11 +92,10 @@ impl Pacing {
         entry_bytes: usize,
         in_flight: impl FnOnce() -> usize,
     ) {
-        let limit = self.settings.maxmemory_bytes();
-        if limit == 0 {
-            return;
-        }
         let mut state = self.state.lock();
+        state.measure(keyspace, entry_bytes, &self.memory);
+        let limits = [self.settings.maxmemory_bytes(), state.machine_limit];
+        let Some(limit) = limits.into_iter().filter(|limit| *limit > 0).min() else { return };
         state.count(keyspace, entry_bytes);
         state.delayed_entries = state.delayed_entries.saturating_sub(1);
         if state.delayed_entries > 0 {
@@ -107,6 +117,23 @@ impl Drop for Pacing {
 }
 
 impl State {
+    /// Lets the budget see every few megabytes of growth, so that writes are refused in time.
+    fn measure(&mut self, keyspace: &Keyspace, entry_bytes: usize, memory: &Memory) {
+        self.unmeasured_bytes += entry_bytes;
+        let data_bytes = keyspace.stored_bytes();
+        if self.unmeasured_bytes.max(data_bytes.abs_diff(self.measured_data_bytes)) >= MEASURE_BYTES
+        {
+            let plan = if data_bytes.abs_diff(self.measured_data_bytes) >= MEASURE_BYTES {
+                memory.measure()
+            } else {
+                memory.plan()
+            };
+            let replicas = REPLICAS.load(Ordering::Relaxed).max(1);
+            self.machine_limit = plan.usage.limit_bytes as u64 / 4 * 3 / replicas;
+            (self.unmeasured_bytes, self.measured_data_bytes) = (0, data_bytes);
+        }
+    }
+
     fn count(&mut self, keyspace: &Keyspace, entry_bytes: usize) {
         let copied = keyspace::take_copied_bytes();
         if self.copied_bytes + copied > 0 {

@@ -142,6 +142,10 @@ impl Machine for SkippingMachine {
         self.machine.bytes()
     }
 
+    fn set_followers_memory(&self, spare_bytes: Option<u64>) {
+        self.machine.set_followers_memory(spare_bytes);
+    }
+
     fn set_disk_full(&self, is_full: bool) {
         self.machine.set_disk_full(is_full);
     }

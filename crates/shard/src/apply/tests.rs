@@ -19,7 +19,8 @@ const TERM: u64 = 3;
 
 /// A machine of a node that leads.
 pub(crate) fn machine() -> ShardMachine {
-    let machine = ShardMachine::new(1, (16, Slots::standalone()), Arc::default(), Arc::default());
+    let machine =
+        ShardMachine::new(1, (16, Slots::standalone()), Arc::default(), Default::default());
     machine.blocked.set_leading_term(Some(TERM));
     machine
 }
@@ -46,15 +47,22 @@ fn lead(machine: &ShardMachine, segment: &mut Segment) -> String {
     let mut applying = Applying::new(machine, &reader, (TERM, 1), true);
     let mut meter = Meter::new(machine.metrics.clone());
     assert_eq!(applying.run_segment(segment, &mut meter), Ok(Disposition::Deliver));
-    String::from_utf8(segment.response.out.to_vec()).unwrap()
+    String::from_utf8(segment.response.out.joined().to_vec()).unwrap()
 }
 
 fn get(machine: &ShardMachine, key: &[u8]) -> String {
     let mut segment = Segment::default();
     segment.request.read(0, &[b"get", key], false);
-    let reader = Reader::new(machine.keyspace.clone(), machine.slots.clone(), Arc::default());
-    assert_eq!(reader.read_here(&mut segment, NOW_MS), ReadResult::Done);
-    String::from_utf8(segment.response.out.to_vec()).unwrap()
+    let reader = Reader::new(
+        (machine.keyspace.clone(), machine.slots.clone()),
+        Arc::default(),
+        Arc::default(),
+    );
+    assert_eq!(
+        reader.attempt(&mut segment, NOW_MS, &keyspace::Room::QUICK),
+        Ok(ReadResult::Ended(Outcome::Done))
+    );
+    String::from_utf8(segment.response.out.joined().to_vec()).unwrap()
 }
 
 fn watched_transaction(machine: &ShardMachine, key: &[u8]) -> (Segment, Arc<WatchFlag>) {
@@ -93,7 +101,7 @@ fn operations_of_one_kind_are_merged_and_literals_are_not() {
     assert_eq!(counts, [2, 5, 5]);
     assert_eq!(segment.request.ops[0], Op { kind: OpKind::Write, count: 2, silent: false });
     segment.refuse(Outcome::Done, &Reply::error("ERR no"), &Metrics::default().errors);
-    assert_eq!(&segment.response.out[..], b"-ERR no\r\n-ERR no\r\n+OK\r\n+OK\r\n");
+    assert_eq!(segment.response.out.start(), b"-ERR no\r\n-ERR no\r\n+OK\r\n+OK\r\n");
 }
 
 #[test]
@@ -264,7 +272,7 @@ fn entries_in_flight_share_one_pause_for_a_checkpoint() {
     overwrite();
     let settings = Settings::default();
     settings.set("maxmemory", "16mb").unwrap();
-    let pacing = Pacing::new(Arc::new(settings));
+    let pacing = Pacing::new(Arc::new(settings), Arc::default());
     let pauses_after = |entry_bytes: &[usize], in_flight: usize| {
         let has_paused = |(number, bytes): &(usize, &usize)| {
             let mut has_paused = false;

@@ -23,7 +23,7 @@ const TERM: u64 = 3;
 
 /// Each process has its own boot number, so the follower takes no batch for its own.
 fn machine(boot: u64) -> ShardMachine {
-    ShardMachine::new(boot, (4, Slots::standalone()), Arc::default(), Arc::default())
+    ShardMachine::new(boot, (4, Slots::standalone()), Arc::default(), Default::default())
 }
 
 struct TestShard {
@@ -44,7 +44,7 @@ impl Client {
     /// The reply, if there is one.
     fn answer(&mut self) -> Option<(Outcome, String)> {
         if let Ok(segment) = self.segment.try_recv() {
-            let text = String::from_utf8(segment.response.out.to_vec()).unwrap();
+            let text = String::from_utf8(segment.response.out.joined().to_vec()).unwrap();
             self.answer =
                 Some((segment.response.outcome, text.replace("\r\n", " ").trim().to_owned()));
         }
@@ -106,7 +106,7 @@ impl TestShard {
             self.closer.close(batch, Contents::of_plain(vec![segment]), NOW_MS, Preamble::None);
         self.apply((self.batch, payload.unwrap()));
         let replies = expectation.verdict(false).map(|verdict| match verdict {
-            Verdict::Executed(response) => response.out.escape_ascii().to_string(),
+            Verdict::Executed(response) => response.out.joined().escape_ascii().to_string(),
             Verdict::Lost | Verdict::Never => "lost".into(),
         });
         (client, replies)

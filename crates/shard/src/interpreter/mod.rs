@@ -6,8 +6,11 @@
 mod output;
 mod planned;
 
+use std::sync::Arc;
+
 use keyspace::entry::{Record, RecordReader};
 use keyspace::{Call, Command, Keyspace, Run};
+use memory::Memory;
 use metrics::{Meter, Timed, report};
 use raft::Unreadable;
 use resp::{ArgVec, Reply};
@@ -66,11 +69,12 @@ pub(crate) fn run<'a, S: Store<'a>>(
     store: &mut S,
     data: Option<&Keyspace>,
     (request, response): (&Request, &mut Response),
-    meter: &mut Meter,
+    (meter, memory): (&mut Meter, &Arc<Memory>),
 ) -> Result<(), S::Error> {
     let mut args = ArgVec::new();
     measured(response, meter, |response, meter| {
-        let client = Client { output: Output::new(request.protocol, response, data), meter };
+        let client =
+            Client { output: Output::new(request.protocol, response, (data, memory)), meter };
         run_operations(store, request, client, |store, client| {
             match run_write(store, &mut args, Some(client))? {
                 true => Ok(()),
@@ -84,10 +88,14 @@ pub(crate) fn run<'a, S: Store<'a>>(
 pub(crate) fn run_reads<S: ReadStore>(
     store: &mut S,
     (request, response): (&Request, &mut Response),
-    meter: &mut Meter,
+    (meter, memory): (&mut Meter, &Arc<Memory>),
 ) -> Result<(), S::Error> {
     measured(response, meter, |response, meter| {
-        let client = Client { output: Output::new(request.protocol, response, None), meter };
+        let output = Output::new(request.protocol, response, (None, memory));
+        let client = Client {
+            output: if request.room > 0 { output.without_limit() } else { output },
+            meter,
+        };
         let refuse = || Unreadable::from("a request with writes needs the log");
         run_operations(store, request, client, |_, _| Err(refuse().into()))
     })
@@ -127,18 +135,20 @@ fn run_operations<S: ReadStore>(
     let (mut reads, mut literals) = (request.reads.reader(), &request.literals[..]);
     for op in &request.ops {
         let before = client.output.response.out.len();
-        match op.kind {
-            OpKind::Write => (0..op.count).try_for_each(|_| write(store, &mut client))?,
+        let ran = match op.kind {
+            OpKind::Write => (0..op.count).try_for_each(|_| write(store, &mut client)),
             OpKind::Read => {
-                (0..op.count).try_for_each(|_| run_read(store, &mut reads, &mut client))?
+                (0..op.count).try_for_each(|_| run_read(store, &mut reads, &mut client))
             }
             OpKind::Literal => {
                 client.output.response.out.extend_from_slice(op.take_literal(&mut literals));
+                Ok(())
             }
-        }
+        };
         if op.silent {
             client.output.response.out.truncate(before);
         }
+        ran?;
     }
     Ok(())
 }
@@ -215,6 +225,7 @@ fn run_read<S: ReadStore>(
     Client { output, meter }: &mut Client<'_>,
 ) -> Result<(), S::Error> {
     let record = reads.next_record().map_err(of_entry)?.ok_or_else(too_few)?;
+    let before = output.response.out.len();
     let (one, several);
     let (calls, is_transaction): (&[Call<'_>], _) = match &record {
         Record::Command { db, args } => {
@@ -234,13 +245,18 @@ fn run_read<S: ReadStore>(
         return Err(Unreadable::from(format!("'{}' is not a read", call.command.spec.name)).into());
     }
     let mut timed = Timed::begin(meter, calls);
-    store.read(calls, &mut |reply| {
+    let read = store.read(calls, &mut |reply| {
         let bytes = output.put_read(&reply);
         timed.answered(&reply, bytes);
         if is_transaction {
             output.end_reply();
         }
-    })
+    });
+    if read.is_err() {
+        timed.take_back();
+        output.response.out.truncate(before);
+    }
+    read
 }
 
 /// The calls of a record's commands.

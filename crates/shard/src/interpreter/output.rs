@@ -1,14 +1,17 @@
 //! Encodes a request's replies, up to a limit.
 
+use std::sync::Arc;
+
 use keyspace::Keyspace;
+use memory::Memory;
 use resp::{Protocol, Reply, encode_array_header};
 
-use crate::long_commands::encode_reply;
 use crate::request::Response;
 
-/// Once a request's replies exceed this, its further reads are answered with an error. Otherwise a
-/// few short requests for long values could fill the node's memory.
+/// A request with writes is measured before it runs, but only by the data as they were. So once its replies exceed
+/// this, or the lower limit while the process has no memory left, its further reads are answered with an error.
 const REPLIES_BYTES_MAX: usize = 256 * 1024 * 1024;
+const UNCHECKED_BYTES_MAX: usize = 8 << 20;
 
 const REPLY_OMITTED: Reply<'static> = Reply::error(
     "ERR reply omitted, since the replies before it are too long: send fewer commands at a time",
@@ -25,24 +28,26 @@ pub(crate) struct Output<'a> {
     pub(super) response: &'a mut Response,
     /// The data that the writes change; `None` on a draft.
     data: Option<&'a Keyspace>,
+    memory: &'a Arc<Memory>,
     /// Their size after the last write beyond the limit, or 0.
     data_bytes: usize,
+    is_limited: bool,
 }
 
 impl<'a> Output<'a> {
     pub(super) fn new(
         protocol: Protocol,
         response: &'a mut Response,
-        data: Option<&'a Keyspace>,
+        (data, memory): (Option<&'a Keyspace>, &'a Arc<Memory>),
     ) -> Output<'a> {
-        Output { protocol, response, data, data_bytes: 0 }
+        Output { protocol, response, data, memory, data_bytes: 0, is_limited: true }
     }
 
     /// Appends the reply of a read, and returns its length.
     pub(super) fn put_read(&mut self, reply: &Reply<'_>) -> usize {
         let before = self.response.out.len();
-        let reply = if before > REPLIES_BYTES_MAX { &REPLY_OMITTED } else { reply };
-        encode_reply(reply, self.protocol, &mut self.response.out);
+        let reply = if self.is_beyond_limit() { &REPLY_OMITTED } else { reply };
+        self.response.out.put(reply, self.protocol, self.memory);
         self.response.out.len() - before
     }
 
@@ -50,10 +55,23 @@ impl<'a> Output<'a> {
     #[inline]
     pub(super) fn put_write(&mut self, reply: &Reply<'_>) -> usize {
         let before = self.response.out.len();
-        let is_omitted = before > REPLIES_BYTES_MAX && self.omits(reply);
+        let is_omitted = self.is_beyond_limit() && self.omits(reply);
         let reply = if is_omitted { &EXECUTED_REPLY_OMITTED } else { reply };
-        reply.encode(self.protocol, &mut self.response.out);
+        self.response.out.put(reply, self.protocol, self.memory);
         self.response.out.len() - before
+    }
+
+    #[inline]
+    fn is_beyond_limit(&self) -> bool {
+        let bytes = self.response.out.len();
+        bytes > UNCHECKED_BYTES_MAX
+            && self.is_limited
+            && (bytes > REPLIES_BYTES_MAX || self.memory.last_plan().is_short)
+    }
+
+    /// For reads that stay within their sender's room.
+    pub(super) fn without_limit(self) -> Output<'a> {
+        Output { is_limited: false, ..self }
     }
 
     /// Whether to omit a write's reply beyond the limit. What a write has taken out of the data, as a pop does, has to
@@ -76,7 +94,7 @@ impl<'a> Output<'a> {
 
     /// Starts a transaction's array of `count` replies.
     pub(super) fn begin_transaction(&mut self, count: usize) {
-        encode_array_header(count, self.protocol, &mut self.response.out);
+        encode_array_header(count, self.protocol, self.response.out.buffer());
         self.response.transaction = Some(Vec::with_capacity(count));
     }
 

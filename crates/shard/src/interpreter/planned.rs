@@ -5,6 +5,7 @@ use std::sync::Arc;
 use keyspace::Call;
 use keyspace::across::Plan;
 use keyspace::entry::{EntryWriter, Record, RecordReader};
+use memory::Memory;
 use metrics::{Meter, Metrics};
 use raft::Unreadable;
 use resp::Reply;
@@ -44,10 +45,10 @@ impl Planned {
         segment: &mut Segment,
         replies: Vec<Reply<'static>>,
         random: u64,
-        metrics: &Arc<Metrics>,
+        (metrics, memory): (&Arc<Metrics>, &Arc<Memory>),
     ) {
         let Segment { request, response, .. } = segment;
-        let bytes = replies.iter().map(bulk_bytes).sum();
+        let bytes = replies.iter().map(|reply| reply.size().bytes()).sum();
         let (plans, replies) = (self.plans.iter(), replies.into_iter());
         let mut store = Replies {
             writes: request.writes.reader(),
@@ -57,18 +58,9 @@ impl Planned {
             random,
         };
         let mut meter = Meter::new(metrics.clone());
-        copying(bytes, || super::run(&mut store, None, (request, response), &mut meter))
+        copying(bytes, || super::run(&mut store, None, (request, response), (&mut meter, memory)))
             .expect("it was planned from the same records");
         meter.pause();
-    }
-}
-
-fn bulk_bytes(reply: &Reply<'_>) -> usize {
-    match reply {
-        Reply::Bulk(bytes) => bytes.len(),
-        Reply::Array(replies) | Reply::Set(replies) => replies.iter().map(bulk_bytes).sum(),
-        Reply::Map(pairs) => pairs.iter().map(|(a, b)| bulk_bytes(a) + bulk_bytes(b)).sum(),
-        _ => 0,
     }
 }
 

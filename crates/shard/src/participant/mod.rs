@@ -24,6 +24,7 @@ use transaction::{
 };
 
 pub use self::awaiting::Awaited;
+pub use self::running::STEP_BYTES_MAX;
 use crate::across::{RunningScript, State, StepKind, each_key};
 use crate::shard::Shard;
 use crate::watch::WatchFlag;

@@ -18,7 +18,7 @@ use crate::shard::Shard;
 use crate::watch::WatchFlag;
 
 /// The replies of one step, and the effects of one session: they have to fit into a message and an entry.
-const BYTES_MAX: usize = 512 << 20;
+pub const STEP_BYTES_MAX: usize = 512 << 20;
 
 /// The keys that a refusal names.
 const HELD_KEYS_MAX: usize = 256;
@@ -174,7 +174,8 @@ impl Shard {
             // The next attempt locks these keys before its time is fixed.
             return Err(Status::Conflict);
         }
-        answer.replies = run_commands(draft, run)?.into();
+        let spare_bytes = self.keyspace.draft_bytes_max();
+        answer.replies = run_commands(draft, run, spare_bytes, &mut answer.wanted_bytes)?.into();
         answer.effects_bytes = draft.effects_bytes() as u64;
         answer.has_messages = draft.has_messages();
         Ok(())
@@ -214,10 +215,18 @@ fn has_missed_expiry(draft: &PartDraft, run: &Run, locked_ms: u64) -> bool {
     has_missed
 }
 
-/// Returns the replies.
-fn run_commands(draft: &mut PartDraft, run: &Run) -> Result<Vec<u8>, Status> {
+/// Returns the replies. `spare_bytes` is what the process has for them, and for the effects.
+fn run_commands(
+    draft: &mut PartDraft,
+    run: &Run,
+    spare_bytes: usize,
+    wanted_bytes: &mut u64,
+) -> Result<Vec<u8>, Status> {
     let wanted_max = usize::try_from(run.replies_bytes_max).ok().filter(|bytes| *bytes > 0);
-    let replies_bytes_max = wanted_max.unwrap_or(BYTES_MAX).min(BYTES_MAX);
+    let replies_bytes_max = wanted_max.unwrap_or(STEP_BYTES_MAX).min(STEP_BYTES_MAX);
+    draft.limit_replies(
+        wanted_max.filter(|bytes| *bytes < STEP_BYTES_MAX).unwrap_or(usize::MAX).min(spare_bytes),
+    );
     let malformed = |why: &str| {
         tracing::warn!("refused a malformed step of a transaction: {why}");
         Status::Unavailable
@@ -227,10 +236,14 @@ fn run_commands(draft: &mut PartDraft, run: &Run) -> Result<Vec<u8>, Status> {
         let Record::Command { db, args } = record else {
             return Err(malformed("a record that is no command"));
         };
-        draft.run(db, &args, &mut replies).map_err(malformed)?;
-        if replies.len() > replies_bytes_max || draft.effects_bytes() > BYTES_MAX {
+        let ran = draft.run(db, &args, &mut replies);
+        if draft.wanted_bytes().is_some() || replies.len() > replies_bytes_max {
+            *wanted_bytes = draft.wanted_bytes().unwrap_or(0).saturating_add(replies.len()) as u64;
+            return Err(Status::TooLarge);
+        } else if draft.effects_bytes() > STEP_BYTES_MAX.min(spare_bytes) {
             return Err(Status::TooLarge);
         }
+        ran.map_err(malformed)?;
     }
     Ok(replies)
 }

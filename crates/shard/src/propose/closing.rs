@@ -224,8 +224,9 @@ impl Table {
                 true => SCRIPT_REPLIES_BYTES_MAX,
                 false => SHORT_REPLIES_BYTES_MAX,
             };
-            let replies = (response.out.len() <= bytes_max)
-                .then(|| ScriptReplies { encoded: &response.out, ends: response.ends() });
+            let encoded = (response.out.len() <= bytes_max).then(|| response.out.joined());
+            let replies =
+                encoded.as_deref().map(|encoded| ScriptReplies { encoded, ends: response.ends() });
             table.push(receipt, &[], &Execution::Scripts { is_alone, replies });
         }
         first += contents.effects.records();

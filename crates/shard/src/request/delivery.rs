@@ -48,12 +48,12 @@ impl SegmentReceiver {
         }
     }
 
-    /// Whether its client is known to have disconnected.
-    pub fn has_hung_up(&self) -> bool {
+    /// Whether its client is known to have disconnected. A task may leave a write to itself.
+    pub fn has_hung_up(&self, only_reads: bool) -> bool {
         match self {
             SegmentReceiver::Connection { inbox, index } => inbox.hangups.contains(*index as u64),
             SegmentReceiver::Request { hangups, id, .. } => hangups.contains(*id),
-            SegmentReceiver::Task(_) => false,
+            SegmentReceiver::Task(answer) => only_reads && answer.is_closed(),
         }
     }
 }

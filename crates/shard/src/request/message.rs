@@ -5,15 +5,17 @@ use std::cmp::Reverse;
 use ::proto::forward::{self as proto, ExecuteRequest, ExecuteResponse};
 use keyspace::Run;
 use keyspace::entry::{EntryWriter, Record, RequestId};
+use memory::Memory;
 use metrics::Metrics;
 use metrics::report::Report;
 use prost::Message;
 use resp::{Protocol, Reply};
 
 use super::{
-    Blocking, Kind, Op, OpKind, Outcome, Receipt, Request, RunAs, ScriptUser, Seen, Segment,
-    Ticket, UnknownCause, UserName, each_command, report,
+    Blocking, Kind, Op, OpKind, Outcome, Receipt, Replies, Request, RunAs, ScriptUser, Seen,
+    Segment, Ticket, UnknownCause, UserName, each_command, report,
 };
+use crate::long_commands::copying;
 use crate::watch::{ExecWatch, WatchFlag};
 use std::sync::Arc;
 
@@ -42,9 +44,11 @@ impl Segment {
         ExecuteRequest {
             ops: encode_ops(&request.ops),
             resp: resp_version(request.protocol),
-            writes: request.writes.raw().to_vec().into(),
-            reads: request.reads.raw().to_vec().into(),
+            writes: copying(request.writes.bytes(), || request.writes.raw().to_vec().into()),
+            reads: copying(request.reads.bytes(), || request.reads.raw().to_vec().into()),
             literals: request.literals.to_vec().into(),
+            room_bytes: request.room as u64,
+            may_divide: request.may_divide && request.room > 0,
             session: session.unwrap_or(0),
             watched_exec: session.is_some(),
             block_ms,
@@ -63,9 +67,13 @@ impl Segment {
         }
     }
 
-    /// Its response for the node that forwarded it, without the id. The shard had applied all entries up to `before`
-    /// when the request arrived.
-    pub fn into_response_message(mut self, before: u64, metrics: &Metrics) -> ExecuteResponse {
+    /// Its response for the node that forwarded it, without the id, and apart from it the replies. The shard had applied
+    /// all entries up to `before` when the request arrived.
+    pub fn into_response_message(
+        mut self,
+        before: u64,
+        metrics: &Metrics,
+    ) -> (ExecuteResponse, Replies) {
         let lost_quorum = self.response.outcome == Outcome::Unknown(UnknownCause::Quorum);
         if lost_quorum {
             // Older versions know only one kind of unknown outcome, and pass these replies on.
@@ -83,26 +91,35 @@ impl Segment {
         };
         let outcome = match response.outcome {
             Outcome::Done => proto::Outcome::Done,
+            Outcome::TooLong(_) => proto::Outcome::TooLong,
+            Outcome::Partial(_) => proto::Outcome::Partial,
+            Outcome::NoMemory if self.request.room > 0 => proto::Outcome::NoMemory,
             Outcome::NotLeader
             | Outcome::Unavailable
             | Outcome::WatchOutdated
-            | Outcome::TooLong(_) => proto::Outcome::NotExecuted,
+            | Outcome::NoMemory => proto::Outcome::NotExecuted,
             Outcome::Moved => proto::Outcome::Moved,
             Outcome::Locked => proto::Outcome::Locked,
             Outcome::SpansShards => proto::Outcome::SpansShards,
             Outcome::Unknown(_) | Outcome::Pending => proto::Outcome::Unknown,
         };
-        ExecuteResponse {
+        let records = match response.outcome {
+            Outcome::TooLong(records) | Outcome::Partial(records) => records,
+            _ => 0,
+        };
+        let message = ExecuteResponse {
             outcome: outcome.into(),
+            records,
+            wanted_bytes: response.wanted_bytes as u64,
             index: response.index,
             // Reads in a request with writes saw every earlier entry.
             as_of: before.max(response.index.saturating_sub(1)),
             ends: response.transaction.unwrap_or_default(),
-            replies: response.out.freeze(),
             lost_quorum,
             report,
             ..ExecuteResponse::default()
-        }
+        };
+        (message, response.out)
     }
 
     /// Replaces replies that are too long for a message with errors. Sending them would break the
@@ -113,8 +130,13 @@ impl Segment {
         }
     }
 
-    /// Takes over the final response of the node that it was forwarded to.
-    pub fn set_response(&mut self, message: ExecuteResponse) {
+    /// Takes over the final response of the node that it was forwarded to, after the parts of its replies.
+    pub fn set_response(
+        &mut self,
+        message: ExecuteResponse,
+        parts: Option<Replies>,
+        memory: &Arc<Memory>,
+    ) {
         let response = &mut self.response;
         response.outcome = match outcome_of(&message) {
             proto::Outcome::Done if message.lost_quorum => Outcome::Unknown(UnknownCause::Quorum),
@@ -123,6 +145,9 @@ impl Segment {
             proto::Outcome::Moved => Outcome::Moved,
             proto::Outcome::Locked => Outcome::Locked,
             proto::Outcome::SpansShards => Outcome::SpansShards,
+            proto::Outcome::Partial => Outcome::Partial(message.records),
+            proto::Outcome::TooLong => Outcome::TooLong(message.records),
+            proto::Outcome::NoMemory => Outcome::NoMemory,
             proto::Outcome::NotExecuted | proto::Outcome::NotLeader | proto::Outcome::Parked => {
                 Outcome::NotLeader
             }
@@ -131,7 +156,10 @@ impl Segment {
         if let (Some(sent), Some(wanted)) = (message.report, &mut response.report) {
             response.logged = report::decode(sent, wanted);
         }
-        response.set_encoded(&message.replies, message.ends);
+        response.wanted_bytes = usize::try_from(message.wanted_bytes).unwrap_or(usize::MAX);
+        parts.into_iter().for_each(|mut parts| response.out.append(&mut parts));
+        response.out.receive(&message.replies, memory);
+        response.set_ends(message.ends);
     }
 
     /// Takes over the command that the leader runs in place of a blocked one, as when `$` becomes an id. If the record
@@ -184,7 +212,8 @@ pub(crate) fn decode_request(
     (ticket, watch): (Option<Arc<Ticket>>, Option<Arc<WatchFlag>>),
 ) -> Result<Box<Segment>, &'static str> {
     let ops = decode_ops(&message.ops).ok_or("malformed operations")?;
-    let (writes, reads) = (decode_records(&message.writes)?, decode_records(&message.reads)?);
+    let records = |raw: &[u8]| copying(raw.len(), || decode_records(raw));
+    let (writes, reads) = (records(&message.writes)?, records(&message.reads)?);
     let total = |kind| ops.iter().filter(|op| op.kind == kind).map(|op| op.count as usize).sum();
     let totals: [usize; 3] = [OpKind::Write, OpKind::Read, OpKind::Literal].map(total);
     if totals != [writes.records(), reads.records(), message.literals.len()] {
@@ -193,10 +222,11 @@ pub(crate) fn decode_request(
     if (ticket.is_some() || watch.is_some()) && totals != [1, 0, 0] {
         return Err("a blocking or watched request with more than one command");
     }
-    let (mut scripts, mut block) = (None, None);
+    let (mut scripts, mut block, mut has_transactions) = (None, None, false);
     each_command(&writes, &mut |args| match keyspace::lookup(args).map(|command| command.run) {
         Some(Run::Draft(_)) if scripts.is_none() => scripts = Some(RunAs(script_user(&message))),
         Some(Run::Block(how)) => block = Some(how),
+        Some(Run::Read(_)) => has_transactions = true,
         _ => {}
     });
     let kind = match (ticket, watch) {
@@ -210,6 +240,9 @@ pub(crate) fn decode_request(
     let mut segment = Segment::of(Request {
         protocol: protocol(message.resp).ok_or("unknown RESP version")?,
         needs_all_slots: message.needs_all_slots,
+        may_divide: message.may_divide,
+        room: usize::try_from(message.room_bytes).unwrap_or(usize::MAX),
+        has_transactions,
         client: message.writer,
         receipt: message.receipt.map(Receipt::from),
         kind,
@@ -397,9 +430,9 @@ mod tests {
         let replies = b":1\r\n+OK\r\n$4\r\nlong\r\n";
         segment.response.out.extend_from_slice(replies);
         segment.limit_replies(replies.len(), &Metrics::default());
-        assert_eq!(&segment.response.out[..], replies);
+        assert_eq!(&*segment.response.out.joined(), replies);
         segment.limit_replies(replies.len() - 1, &Metrics::default());
         let wanted = format!("-{REPLIES_TOO_LONG}\r\n+OK\r\n-{REPLIES_TOO_LONG}\r\n");
-        assert_eq!(&segment.response.out[..], wanted.as_bytes());
+        assert_eq!(&*segment.response.out.joined(), wanted.as_bytes());
     }
 }

@@ -10,8 +10,10 @@ mod beyond_memory;
 mod delivery;
 mod hangups;
 mod message;
+mod replies;
 mod report;
 mod response;
+mod room;
 mod segment;
 mod ticket;
 mod user;
@@ -31,7 +33,9 @@ pub use self::delivery::{Inbox, SegmentReceiver};
 pub use self::hangups::Hangups;
 pub(crate) use self::message::decode_request;
 pub use self::message::{MESSAGE_BYTES_MAX, outcome_of};
+pub use self::replies::Replies;
 pub use self::response::{Outcome, Response, Seen, UnknownCause};
+pub use self::room::FREE_ROOM_BYTES;
 pub use self::segment::Segment;
 pub use self::ticket::{BlockedNote, Blocking, Ending, Ticket};
 pub use self::user::{DEFAULT_USER, ScriptUser, UserName};
@@ -56,8 +60,16 @@ pub struct Request {
     /// A command has keys of several slots, or reaches keys that it does not name. Then the request runs only on a
     /// shard that owns all slots.
     pub needs_all_slots: bool,
-    /// Its sender takes [`Outcome::TooLong`], and then sends [`Request::pieces`].
+    /// Its sender takes [`Outcome::TooLong`] and a part of the replies, and then sends each [`Request::piece`].
     pub may_divide: bool,
+    /// The bytes of replies that its sender has memory for; 0: any.
+    pub room: usize,
+    /// It is a read that this node's replica may answer, though not at once.
+    pub is_local: bool,
+    /// Such a read does not count as an access of its keys (CLIENT NO-TOUCH).
+    pub is_untouched: bool,
+    /// Its writes may have reads among them.
+    pub(crate) has_transactions: bool,
     /// If it is forwarded: by what the node of its client recognizes it in the log.
     pub receipt: Option<Receipt>,
     kind: Kind,
@@ -169,7 +181,7 @@ pub enum Part<'a> {
 impl Request {
     /// Adds a read.
     pub fn read(&mut self, db: u8, args: Args<'_>, silent: bool) {
-        self.reads.command(db, args);
+        copying(args.iter().map(|arg| arg.len()).sum(), || self.reads.command(db, args));
         self.push(OpKind::Read, 1, silent);
     }
 
@@ -218,6 +230,7 @@ impl Request {
             commands.iter().map(|(db, args)| (*db, &args[..])),
         );
         self.push(kind, 1, silent);
+        self.has_transactions = true;
         match (watch, scripts) {
             (Some(watch), scripts) => self.kind = Kind::Watched(watch.for_exec(), scripts),
             (None, Some(user)) => self.kind = Kind::Scripts(user),
@@ -256,6 +269,8 @@ impl Request {
         clear_buffer(&mut self.literals);
         (self.client, self.admission, self.needs_all_slots) = (0, Admission::NONE, false);
         (self.alias, self.receipt, self.kind, self.may_divide) = (0, None, Kind::Pipeline, false);
+        (self.room, self.is_local, self.is_untouched, self.has_transactions) =
+            (0, false, false, false);
     }
 }
 
@@ -393,28 +408,6 @@ impl Request {
         Request { protocol: self.protocol, client: self.client, kind, ..Request::default() }
     }
 
-    /// A pipeline as several, each with at most so many records, for keys of any slots.
-    pub fn pieces(&self, records_max: usize) -> Vec<Request> {
-        let empty = || Request { needs_all_slots: true, may_divide: true, ..self.empty_piece() };
-        let (mut pieces, mut piece) = (Vec::new(), empty());
-        for part in self.parts() {
-            match part {
-                Part::Reply(reply) => {
-                    piece.literals.extend_from_slice(reply);
-                    piece.push(OpKind::Literal, reply.len() as u32, false);
-                }
-                Part::Record { record, is_write, silent } => {
-                    if piece.records() >= records_max.max(1) {
-                        pieces.push(std::mem::replace(&mut piece, empty()));
-                    }
-                    piece.add_record(&record, is_write, silent);
-                }
-            }
-        }
-        pieces.push(piece);
-        pieces
-    }
-
     /// Adds a record of [`Request::parts`].
     pub fn add_record(&mut self, record: &Record<'_>, is_write: bool, silent: bool) {
         let (to, kind) = match is_write {
@@ -432,6 +425,7 @@ impl Request {
                 unreachable!("only a leader's own entry holds such a record")
             }
         }
+        self.has_transactions |= matches!(record, Record::Transaction { .. });
         self.push(kind, 1, silent);
     }
 

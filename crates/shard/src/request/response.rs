@@ -1,11 +1,12 @@
 //! How a request ended, and its replies.
 
 use bytes::BytesMut;
+use memory::Held;
 use metrics::command_log::Logged;
 use metrics::report::Report;
 use resp::{Protocol, Reply, ReplyDecoder, Value};
 
-use super::{MESSAGE_BYTES_MAX, clear_buffer};
+use super::{MESSAGE_BYTES_MAX, Replies, clear_buffer};
 
 /// The result of a [`Request`](super::Request). Only `outcome` says what happened: nothing looks into the replies
 /// for that.
@@ -14,7 +15,11 @@ pub struct Response {
     /// How it ended.
     pub outcome: Outcome,
     /// The encoded replies, in the order of the commands.
-    pub out: BytesMut,
+    pub out: Replies,
+    /// With [`Outcome::Partial`] and [`Outcome::TooLong`]: the room that the next record needs; 0: that is not the reason.
+    pub wanted_bytes: usize,
+    /// The memory of a long read, until its replies are with their sender.
+    pub held: Option<Held>,
     /// If the last transaction ran, where each of its replies ends in `out`.
     pub(crate) transaction: Option<Vec<u32>>,
     /// The index of the entry that carried the writes.
@@ -50,8 +55,12 @@ pub enum Outcome {
     Locked,
     /// Certainly not executed: it reaches data of another shard, so it needs a transaction across shards.
     SpansShards,
-    /// Certainly not executed: it is a pipeline across shards that has to be sent in pieces of so many records.
+    /// Certainly not executed: it is a pipeline that has to be sent in pieces of so many records.
     TooLong(u32),
+    /// So many records are answered in `out`. The others are certainly not executed, for lack of room.
+    Partial(u32),
+    /// Certainly not executed: a replica has too little memory for it at the moment.
+    NoMemory,
 }
 
 impl Outcome {
@@ -110,19 +119,21 @@ pub enum Seen {
 
 impl Response {
     /// A response with these replies.
-    pub fn done(out: BytesMut) -> Response {
-        Response { outcome: Outcome::Done, out, ..Response::default() }
+    pub fn done(out: impl Into<Replies>) -> Response {
+        Response { outcome: Outcome::Done, out: out.into(), ..Response::default() }
     }
 
     /// Drops the replies, before the request runs again.
     pub fn clear_replies(&mut self) {
         self.out.clear();
-        self.transaction = None;
+        (self.transaction, self.held) = (None, None);
     }
 
     /// Resets everything, for another request.
     pub(super) fn clear(&mut self) {
-        clear_buffer(&mut self.out);
+        self.clear_replies();
+        clear_buffer(self.out.buffer());
+        self.wanted_bytes = 0;
         (self.outcome, self.transaction, self.index) = (Outcome::Pending, None, 0);
         (self.seen, self.report) = (Seen::Here, None);
         self.logged.clear();
@@ -130,22 +141,24 @@ impl Response {
 
     /// Appends the reply of an EXEC whose watch is broken.
     pub(crate) fn abort_transaction(&mut self, protocol: Protocol) {
-        Reply::NullArray.encode(protocol, &mut self.out);
+        Reply::NullArray.encode(protocol, self.out.buffer());
         self.transaction = None;
     }
 
     /// For a request with one transaction and nothing else: the reply of each of its commands. `None`: it was aborted
     /// or refused, and `out` has one reply for all of it.
-    pub fn transaction_replies(&self) -> Option<impl ExactSizeIterator<Item = &[u8]>> {
-        let ends = self.transaction.as_ref()?;
+    pub fn take_transaction_replies(&mut self) -> Option<Vec<Replies>> {
+        let ends = self.transaction.take()?;
         let mut header = BytesMut::new();
         resp::encode_array_header(ends.len(), Protocol::default(), &mut header);
-        let mut start = header.len();
-        Some(ends.iter().map(move |end| {
-            let start = std::mem::replace(&mut start, *end as usize);
+        let mut start = self.out.split_to(header.len()).len();
+        let reply = |end: u32| {
             // The positions may come from another node.
-            self.out.get(start..*end as usize).unwrap_or_default()
-        }))
+            let reply = self.out.split_to((end as usize).saturating_sub(start));
+            start += reply.len();
+            reply
+        };
+        Some(ends.into_iter().map(reply).collect())
     }
 
     /// Decodes the first reply; `None`: there is none, or another node sent a malformed one.
@@ -155,13 +168,13 @@ impl Response {
 
     /// Decodes the replies, up to a malformed one.
     pub fn into_replies(self) -> impl Iterator<Item = Value> {
-        let (mut out, mut decoder) = (self.out, ReplyDecoder::new(MESSAGE_BYTES_MAX));
+        let (mut out, mut decoder) = (self.out.into_joined(), ReplyDecoder::new(MESSAGE_BYTES_MAX));
         std::iter::from_fn(move || decoder.decode(&mut out).ok().flatten())
     }
 
     /// Appends the response to the next piece of a request that was split.
-    pub fn append(&mut self, piece: Response) {
-        self.out.extend_from_slice(&piece.out);
+    pub fn append(&mut self, mut piece: Response) {
+        self.out.append(&mut piece.out);
         self.index = self.index.max(piece.index);
         self.seen = self.seen.max(piece.seen);
         self.transaction = piece.transaction;
@@ -179,7 +192,12 @@ impl Response {
     /// run only by its reply.
     pub(crate) fn set_encoded(&mut self, replies: &[u8], ends: Vec<u32>) {
         self.out.extend_from_slice(replies);
-        self.transaction = (!ends.is_empty() || replies == b"*0\r\n").then_some(ends);
+        self.set_ends(ends);
+    }
+
+    /// The same when it has the replies.
+    pub(crate) fn set_ends(&mut self, ends: Vec<u32>) {
+        self.transaction = (!ends.is_empty() || self.out.start() == b"*0\r\n").then_some(ends);
     }
 }
 
@@ -190,7 +208,7 @@ mod tests {
     fn replies(encoded: &str, ends: &[u32]) -> Option<Vec<Vec<u8>>> {
         let mut response = Response::default();
         response.set_encoded(encoded.as_bytes(), ends.to_vec());
-        Some(response.transaction_replies()?.map(Vec::from).collect())
+        Some(response.take_transaction_replies()?.iter().map(|it| it.joined().to_vec()).collect())
     }
 
     #[test]

@@ -17,6 +17,8 @@ pub struct Segment {
     pub response: Response,
     /// Who receives it when it is finished.
     pub return_to: Option<SegmentReceiver>,
+    /// The room that the recent requests of its connection have needed, which is reserved ahead.
+    pub usual_room: usize,
     /// When it was first held back because its slots are moving. A batch that checks it again does not extend that.
     pub(crate) held_since: Option<Instant>,
     /// Keeps transactions across shards away from its keys, after it has waited for one.
@@ -56,7 +58,7 @@ impl Segment {
                     errors.count(text);
                 }
                 if !op.silent {
-                    error.encode(request.protocol, &mut response.out);
+                    error.encode(request.protocol, response.out.buffer());
                 }
             }
         }
@@ -71,7 +73,7 @@ impl Segment {
 
     /// Whether it is such an EXEC, and could be sent again. A large one has left its commands in the log.
     pub fn is_aborted(&self) -> bool {
-        let is_null = matches!(&self.response.out[..], b"*-1\r\n" | b"_\r\n");
+        let is_null = matches!(self.response.out.start(), b"*-1\r\n" | b"_\r\n");
         self.response.outcome == Outcome::Done && is_null && self.request.has_writes()
     }
 

@@ -16,10 +16,14 @@ use transaction::Mode;
 use super::touched::Touched;
 use crate::across::Across;
 use crate::eviction::{room_bytes, shortage};
+use crate::request::Request;
 use crate::request::{Outcome, ScriptUser};
 use crate::slots::{SlotState, Slots};
 use metrics::report;
 use settings::Settings;
+
+/// See [`ShardScriptHost::exceeds_room`].
+const UNRESERVED_BYTES_MAX: usize = 1 << 20;
 
 /// What scripts use of the server.
 pub trait ScriptServer: Send + Sync {
@@ -71,6 +75,7 @@ pub(crate) struct ShardScriptHost {
     pub(super) server: Arc<dyn ScriptServer>,
     pub(super) keyspace: Arc<Keyspace>,
     settings: Arc<Settings>,
+    pub(super) memory: Arc<memory::Memory>,
     slots: Arc<Slots>,
     cluster: Arc<dyn ClusterRules>,
     /// The batch of the scripts that run.
@@ -91,7 +96,7 @@ pub(crate) struct ShardScriptHost {
 impl ShardScriptHost {
     pub(crate) fn new(
         (keyspace, slots, across): (Arc<Keyspace>, Arc<Slots>, Arc<Across>),
-        settings: Arc<Settings>,
+        (settings, memory): (Arc<Settings>, Arc<memory::Memory>),
         server: Arc<dyn ScriptServer>,
         cluster: Arc<dyn ClusterRules>,
     ) -> ShardScriptHost {
@@ -101,6 +106,7 @@ impl ShardScriptHost {
             server,
             keyspace,
             settings,
+            memory,
             slots,
             cluster,
             batch,
@@ -118,11 +124,27 @@ impl ShardScriptHost {
         let data = (self.keyspace.clone(), self.slots.clone(), self.across.clone());
         let host = ShardScriptHost::new(
             data,
-            self.settings.clone(),
+            (self.settings.clone(), self.memory.clone()),
             self.server.clone(),
             self.cluster.clone(),
         );
         ShardScriptHost { shards: Some(shards), ..host }
+    }
+
+    /// Interrupts a request on this shard's draft whose replies exceed its room. Returns whether it has.
+    pub(super) fn exceeds_room(&self, request: &Request, (bytes, records): (usize, u32)) -> bool {
+        // A script would run twice, so it may exceed its room a little while memory is ample.
+        let exceeds = bytes > request.room_bytes()
+            && self.shards.is_none()
+            && (bytes > UNRESERVED_BYTES_MAX || self.memory.is_tight());
+        if exceeds {
+            let outcome = match request.may_divide && request.records() > 1 {
+                true => Outcome::TooLong(records.saturating_sub(1).max(1)),
+                false => Outcome::Partial(0),
+            };
+            self.interruption.lock().get_or_insert((outcome, Reach::default()));
+        }
+        exceeds
     }
 
     /// Why the last script was interrupted, if it was.
@@ -151,7 +173,7 @@ impl ShardScriptHost {
     #[cfg(test)]
     pub(super) fn without_server(keyspace: Arc<Keyspace>) -> ShardScriptHost {
         let data = (keyspace, Arc::new(Slots::standalone()), Arc::default());
-        ShardScriptHost::new(data, Arc::default(), Arc::new(NoServer), Arc::new(NoServer))
+        ShardScriptHost::new(data, Default::default(), Arc::new(NoServer), Arc::new(NoServer))
     }
 
     /// Sets the batch of the next scripts.

@@ -12,7 +12,7 @@ use resp::Reply;
 use super::host::ShardScriptHost;
 use super::{Drafted, Job};
 use crate::interpreter::{self, OnReply, ReadStore, Store};
-use crate::request::{Outcome, RunAs, Segment};
+use crate::request::{Outcome, Request, RunAs, Segment};
 
 /// Reply to a killed script, and to everything in the same segment. It begins as in Redis.
 pub(super) const KILLED: Reply<'static> = Reply::error(
@@ -29,7 +29,7 @@ const REPLIES_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A script on the draft was killed or has to wait, so the draft cannot be used.
 struct DraftKilled;
 
-/// Runs a job. If a script is killed, or stopped by a full disk, its segment has no effects, and the others run again
+/// Runs a job. If a script is killed, or stopped for lack of room, its segment has no effects, and the others run again
 /// on a new draft.
 pub(super) fn run(
     engine: &mut Engine,
@@ -86,7 +86,7 @@ pub(super) fn run(
             let mut segment = segments.remove(std::mem::take(&mut ran));
             // The script may have finished before it was killed, or be part of a transaction: replace
             // all replies.
-            let refusal = if engine.lacks_room() { Shortage::Disk.reply() } else { KILLED };
+            let refusal = engine.met_shortage().map_or(KILLED, Shortage::reply);
             segment.refuse(Outcome::Done, &refusal, &metrics.errors);
             killed.push(segment);
             lacks_earlier = false;
@@ -109,8 +109,11 @@ pub(super) fn run_request(
 ) -> bool {
     response.clear_replies();
     host.set_user(request.scripts().and_then(|RunAs(user)| user.clone()));
-    let mut draft = Draft { engine, host, writes: request.writes.reader(), term };
-    let result = interpreter::run(&mut draft, None, (request, response), meter);
+    let mut draft =
+        Draft { engine, host, request, writes: request.writes.reader(), term, replies: (0, 0) };
+    let result = interpreter::run(&mut draft, None, (request, response), (meter, &host.memory));
+    // Those of the next attempt may be a little longer.
+    response.wanted_bytes = if result.is_err() { draft.replies.0 + draft.replies.0 / 8 } else { 0 };
     meter.pause();
     result.is_ok()
 }
@@ -121,6 +124,9 @@ struct Draft<'a> {
     host: &'a ShardScriptHost,
     writes: RecordReader<'a>,
     term: u64,
+    request: &'a Request,
+    /// The size of the replies so far, and their records.
+    replies: (usize, u32),
 }
 
 impl From<Unreadable> for DraftKilled {
@@ -145,8 +151,18 @@ impl<'a> Store<'a> for Draft<'a> {
     }
 
     fn write(&mut self, calls: &[Call<'_>], reply: OnReply<'_>) -> Result<(), DraftKilled> {
-        let run = |call| self.host.starts(call) && self.engine.call(call, reply);
-        calls.iter().all(run).then_some(()).ok_or(DraftKilled)
+        let Draft { engine, host, request, replies, .. } = self;
+        let mut has_room = true;
+        replies.1 += 1;
+        let mut put = |answer: Reply<'_>| {
+            replies.0 += answer.size().bytes();
+            has_room = has_room && !host.exceeds_room(request, *replies);
+            if has_room {
+                reply(answer);
+            }
+        };
+        let has_run = calls.iter().all(|call| host.starts(call) && engine.call(call, &mut put));
+        (has_run && has_room).then_some(()).ok_or(DraftKilled)
     }
 
     fn term(&self) -> u64 {
@@ -223,9 +239,9 @@ mod tests {
         assert!(drafted.effects.is_empty());
         let mut expected = BytesMut::new();
         KILLED.encode(Protocol::default(), &mut expected);
-        let answers: Vec<&BytesMut> =
-            drafted.killed.iter().map(|segment| &segment.response.out).collect();
-        assert_eq!(answers, [&expected, &expected]);
+        let answers: Vec<&[u8]> =
+            drafted.killed.iter().map(|segment| segment.response.out.start()).collect();
+        assert_eq!(answers, [&expected[..]; 2]);
     }
 
     #[test]

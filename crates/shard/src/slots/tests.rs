@@ -16,7 +16,7 @@ const ID: MoveId = MoveId { migration: 1, number: 0, attempt: 1 };
 
 fn shard(owned: SlotSet) -> ShardMachine {
     let data = (DATABASES_MAX, Slots::clustered());
-    let machine = ShardMachine::new(1, data, Arc::default(), Arc::default());
+    let machine = ShardMachine::new(1, data, Arc::default(), Default::default());
     step(&machine, Step::Claim { slots: owned });
     machine
 }

@@ -42,7 +42,13 @@ pub(crate) async fn run(
     work: Arc<Notify>,
 ) {
     let files = GraphFiles::new(&data_dir);
-    let mut upkeep = Upkeep { keyspace, files, graphs: Vec::new(), applied: (0, Instant::now()) };
+    let mut upkeep = Upkeep {
+        keyspace,
+        files,
+        graphs: Vec::new(),
+        failed: Vec::new(),
+        applied: (0, Instant::now()),
+    };
     loop {
         match upkeep.is_needed() {
             true => drop(timeout(CHECK_INTERVAL, work.notified()).await),
@@ -65,6 +71,8 @@ struct Upkeep {
     files: GraphFiles,
     /// The indexes whose graphs have begun, from a file or from nothing.
     graphs: Vec<Graph>,
+    /// The indexes that did not fit.
+    failed: Vec<Weak<LiveIndex>>,
     /// The last applied entry, and since when.
     applied: (u64, Instant),
 }
@@ -88,12 +96,31 @@ impl Upkeep {
         }
         self.keyspace.free_search_memory(base::unix_ms());
         self.graphs.retain(|graph| graph.index.strong_count() > 0);
+        self.failed.retain(|index| index.strong_count() > 0);
         let (indexes, mut has_more) = (self.keyspace.live_indexes(), false);
         for index in &indexes {
-            has_more |= !index.catch_up(&self.keyspace) || self.work_on_graph(index);
+            has_more |=
+                index.catch_up(&self.keyspace) || (index.is_built() && self.work_on_graph(index));
+            self.note_failure(index);
         }
         self.files.delete_unused(&indexes);
         has_more
+    }
+
+    /// Logs once that an index did not fit.
+    fn note_failure(&mut self, index: &Arc<LiveIndex>) {
+        let is_it = |other: &Weak<LiveIndex>| other.as_ptr() == Arc::as_ptr(index);
+        if index.is_built() {
+            self.failed.retain(|other| !is_it(other));
+        } else if index.statistics().is_too_large() && !self.failed.iter().any(is_it) {
+            self.failed.push(Arc::downgrade(index));
+            self.graphs.retain(|graph| !is_it(&graph.index));
+            tracing::warn!(
+                index = %index.name().escape_ascii(),
+                "an index does not fit into maxmemory or the memory of this process, so its searches fail: raise the \
+                 limit, or delete keys or another index"
+            );
+        }
     }
 
     /// For an index that has all keys. Returns whether work is left.

@@ -5,3 +5,4 @@ pub(crate) mod expiry;
 pub(crate) mod free;
 mod graph_files;
 pub(crate) mod indexes;
+pub(crate) mod memory;

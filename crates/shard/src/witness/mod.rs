@@ -60,6 +60,8 @@ struct Memory {
     /// By the sender's process and lane.
     last: BTreeMap<(u64, u32), Executed>,
     bytes: usize,
+    /// The process has no room for a longer reply.
+    reply_bytes_max: Option<usize>,
     /// Nothing is known of the entries up to this one.
     unseen_index: u64,
     /// No earlier than that entry's term; `None`: nothing is unseen.
@@ -91,7 +93,7 @@ pub(crate) fn outline(request: &Request) -> Vec<u8> {
 
 impl Witness {
     /// Notes that the entry at `index` has executed a request. `response` is `None` if its replies are lost.
-    pub(crate) fn note(&self, subject: Subject, response: Option<Response>, index: u64) {
+    pub(crate) fn note(&self, subject: Subject, response: Option<&Response>, index: u64) {
         let mut memory = self.0.lock();
         // The sender has released this one, or has given it up and used its lane again.
         if memory.number_in_lane(subject) >= Some(subject.id.number) {
@@ -100,10 +102,11 @@ impl Witness {
         if memory.last.len() >= LANES_MAX {
             memory.make_room(index);
         }
-        let replies = response.map(|response| {
-            let ends = response.ends();
-            (Vec::from(response.out).into_boxed_slice().into(), ends)
-        });
+        let fits = |response: &&Response| {
+            memory.reply_bytes_max.is_none_or(|max| response.out.len() <= max)
+        };
+        let replies =
+            response.filter(fits).map(|it| (Box::<[u8]>::from(it.out.joined()).into(), it.ends()));
         memory.keep(subject, Executed::new(subject, replies), BYTES_MAX);
     }
 
@@ -112,9 +115,12 @@ impl Witness {
     #[inline]
     pub(crate) fn note_own(&self, Segment { request, response, .. }: &Segment, index: u64) {
         let Some(Receipt { id, lane: Some(lane), .. }) = request.receipt else { return };
-        let mut copy = Response::default();
-        copy.set_encoded(&response.out, response.ends());
-        self.note(Subject { id, lane }, Some(copy), index);
+        self.note(Subject { id, lane }, Some(response), index);
+    }
+
+    /// Keeps no longer replies from now on.
+    pub(crate) fn set_reply_bytes_max(&self, bytes: usize) {
+        self.0.lock().reply_bytes_max = Some(bytes);
     }
 
     /// Drops the replies to requests after which their sender will not ask. They may not be applied here yet.
@@ -279,7 +285,7 @@ mod tests {
     }
 
     pub(super) fn replies(bytes: usize) -> Response {
-        Response::done(vec![b'x'; bytes][..].into())
+        Response::done(bytes::BytesMut::from(&vec![b'x'; bytes][..]))
     }
 
     /// Of the first request in each of three lanes.
@@ -292,7 +298,7 @@ mod tests {
         let witness = Witness::default();
         let receipt = |lane, number| inquiry(lane, number).receipt.map(Receipt::from);
         witness.release(receipt(0, 1));
-        (0..3).for_each(|lane| witness.note(subject(lane, 1), Some(replies(LONG)), 11));
+        (0..3).for_each(|lane| witness.note(subject(lane, 1), Some(&replies(LONG)), 11));
         assert_eq!(findings(&witness), [Finding::Lost, Finding::Executed, Finding::Executed]);
         witness.release([receipt(1, 0), receipt(2, 1)].into_iter().flatten());
         assert_eq!(findings(&witness), [Finding::Lost, Finding::Executed, Finding::Lost]);
@@ -303,11 +309,11 @@ mod tests {
     fn replies_that_nobody_releases_are_dropped_in_the_end_unless_they_are_few() {
         let witness = Witness::default();
         let pass = |periods| (0..periods).for_each(|_| witness.0.lock().end_period());
-        witness.note(subject(0, 1), Some(replies(UNRELEASED_BYTES_MAX)), 11);
-        witness.note(subject(1, 1), Some(replies(UNRELEASED_BYTES_MAX + 1)), 11);
+        witness.note(subject(0, 1), Some(&replies(UNRELEASED_BYTES_MAX)), 11);
+        witness.note(subject(1, 1), Some(&replies(UNRELEASED_BYTES_MAX + 1)), 11);
         pass(100 * AGE_MAX);
         assert_eq!(findings(&witness), [Finding::Executed, Finding::Executed, Finding::Never]);
-        witness.note(subject(2, 1), Some(replies(LONG)), 12);
+        witness.note(subject(2, 1), Some(&replies(LONG)), 12);
         pass(AGE_MAX);
         assert_eq!(findings(&witness), [Finding::Executed, Finding::Lost, Finding::Executed]);
         pass(1);
@@ -317,7 +323,7 @@ mod tests {
     #[test]
     fn a_request_has_not_run_only_once_no_entry_can_run_it() {
         let witness = Witness::default();
-        witness.note(subject(0, 1), Some(replies(3)), 11);
+        witness.note(subject(0, 1), Some(&replies(3)), 11);
         let finding = |inquiry, applied| witness.testify(&inquiry, applied).finding();
         assert_eq!(&witness.testify(&inquiry(0, 1), (11, TERM)).replies[..], b"xxx");
         assert_eq!(finding(inquiry(0, 2), (50, TERM)), Finding::Pending);
@@ -330,8 +336,8 @@ mod tests {
     #[test]
     fn a_request_that_runs_after_it_was_given_up_does_not_hide_the_next_one() {
         let witness = Witness::default();
-        witness.note(subject(0, 2), Some(replies(2)), 11);
-        witness.note(subject(0, 1), Some(replies(1)), 12);
+        witness.note(subject(0, 2), Some(&replies(2)), 11);
+        witness.note(subject(0, 1), Some(&replies(1)), 12);
         assert_eq!(&witness.testify(&inquiry(0, 2), LATER).replies[..], b"xx");
     }
 
@@ -352,9 +358,9 @@ mod tests {
     fn the_lanes_of_senders_that_have_stopped_are_forgotten_first() {
         let witness = Witness::default();
         (2..=LANES_MAX as u32)
-            .for_each(|lane| witness.note(subject(lane, 1), Some(replies(1)), 11));
+            .for_each(|lane| witness.note(subject(lane, 1), Some(&replies(1)), 11));
         (0..=AGE_MAX).for_each(|_| witness.0.lock().end_period());
-        (0..2).for_each(|lane| witness.note(subject(lane, 1), Some(replies(3)), 12));
+        (0..2).for_each(|lane| witness.note(subject(lane, 1), Some(&replies(3)), 12));
         assert_eq!(findings(&witness), [Finding::Executed, Finding::Executed, Finding::Lost]);
         assert_eq!(witness.bytes(), 6);
     }

@@ -99,8 +99,8 @@ mod tests {
     #[test]
     fn a_snapshot_adds_its_replies_and_says_of_no_request_that_it_has_not_run() {
         let [author, reader] = [(); 2].map(|()| Witness::default());
-        author.note(subject(0, 1), Some(replies(3)), 11);
-        reader.note(subject(1, 1), Some(replies(4)), 12);
+        author.note(subject(0, 1), Some(&replies(3)), 11);
+        reader.note(subject(1, 1), Some(&replies(4)), 12);
         restore(&reader, &saved(&author));
         assert_eq!(findings(&reader), [Finding::Executed, Finding::Executed, Finding::Lost]);
         assert_eq!(reader.bytes(), 7);
@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn a_snapshot_brings_back_neither_released_replies_nor_those_of_earlier_requests() {
         let [author, reader] = [(); 2].map(|()| Witness::default());
-        (0..2).for_each(|lane| author.note(subject(lane, 1), Some(replies(3)), 11));
+        (0..2).for_each(|lane| author.note(subject(lane, 1), Some(&replies(3)), 11));
         reader.release(inquiry(0, 1).receipt.map(Receipt::from));
         reader.release(inquiry(1, 2).receipt.map(Receipt::from));
         restore(&reader, &saved(&author));
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn replies_are_saved_for_a_day_however_often_their_replica_restarts() {
         let mut witness = Witness::default();
-        witness.note(subject(0, 1), Some(replies(3)), 11);
+        witness.note(subject(0, 1), Some(&replies(3)), 11);
         for _ in 0..=SAVED_AGE_MAX {
             let bytes = saved(&std::mem::take(&mut witness));
             restore(&witness, &bytes);

@@ -260,6 +260,12 @@ impl Participant {
         self.sessions.get(&batch).is_some_and(|session| session.stage != Stage::Closing)
     }
 
+    /// The sessions, if no batch here can have been committed: none is prepared, or on its way into the log.
+    pub fn uncommitted_sessions(&self) -> Option<Vec<SessionId>> {
+        (self.ending.is_empty() && self.ledger.all_prepared().next().is_none()).then_some(())?;
+        self.sessions.values().map(|it| (it.stage != Stage::Closing).then_some(it.id)).collect()
+    }
+
     /// Notes whether a batch runs a script that takes long. Other batches then do not wait for its locks.
     pub fn set_slow(&mut self, batch: BatchId, is_slow: bool) {
         let claims = self.sessions.get(&batch).map_or(&[][..], |session| &session.claims);

@@ -22,7 +22,7 @@ const END_WAIT_RETRY: Duration = Duration::from_secs(1);
 const REPLY_FIRST_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// A client that closes its sending side this soon after a command may still read the reply, as `nc -N` does.
-const HALF_CLOSE_MAX: Duration = Duration::from_millis(10);
+pub(super) const HALF_CLOSE_MAX: Duration = Duration::from_millis(10);
 
 impl Connection {
     /// Finishes the pending segment, which may block, and watches meanwhile whether its client is

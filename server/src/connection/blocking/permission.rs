@@ -66,7 +66,7 @@ impl Permission {
     /// Gives a wait that was ended its error. An element that was taken before is delivered, or it would be lost.
     pub(super) fn finish(self, node: &Node, segment: &mut Segment) {
         if let Some(Refusal::Answer(error)) = &self.refusal
-            && TIMED_OUT.contains(&&segment.response.out[..])
+            && TIMED_OUT.contains(&segment.response.out.start())
         {
             segment.refuse(Outcome::Done, error, &node.metrics.errors);
         }

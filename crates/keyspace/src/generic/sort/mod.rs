@@ -127,7 +127,8 @@ pub(super) const SORT_RO: Command = Command {
         flags: Flags::READONLY
             .and(Flags::MOVABLE_KEYS)
             .and(Flags::DANGEROUS)
-            .and(Flags::PATTERN_KEYS),
+            .and(Flags::PATTERN_KEYS)
+            .and(Flags::COPIES),
         args: &[Arg::key("key"), BY, LIMIT, GET, ORDER, ALPHA],
         reaches_any_slot: Some(reaches_any_slot),
         categories: Some(&["@read", "@set", "@sortedset", "@list", "@slow", "@dangerous"]),

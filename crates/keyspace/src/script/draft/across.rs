@@ -66,7 +66,7 @@ impl Draft {
 
     /// Whether they were interrupted because they would have added data.
     pub(crate) fn lacks_room(&self) -> bool {
-        self.lacks_disk || self.remote.as_ref().is_some_and(|remote| remote.lacks_memory)
+        self.lacks.is_some() || self.remote.as_ref().is_some_and(|remote| remote.lacks_memory)
     }
 
     /// Runs a command on the shards.

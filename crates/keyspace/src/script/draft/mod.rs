@@ -19,6 +19,7 @@ mod without_keys;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
+use std::time::Instant;
 
 use resp::Reply;
 use smallvec::SmallVec;
@@ -33,11 +34,17 @@ use crate::locks::{self, Locks};
 use crate::once::KEPT_REPLIES;
 use crate::packed::Packed;
 use crate::pages::SharedBytes;
+use crate::shortage::Shortage;
 use crate::slot::slot_of;
 use crate::slot_data::{Hashed, SlotData};
 
 /// Ends a script that has to wait. No client sees it.
 const MUST_WAIT: Reply<'static> = Reply::error("ERR the script waits for earlier writes");
+
+/// The reply to a read that exceeds [`Draft::read_bytes_max`].
+const TOO_LARGE: Reply<'static> = Reply::error(
+    "OOM the machine has too little memory left for this read in a script: ask for less at once",
+);
 
 /// See the module's documentation.
 pub(crate) struct Draft {
@@ -62,8 +69,15 @@ pub(crate) struct Draft {
     is_ahead: bool,
     /// A command needed data that are known only when those entries are applied. The draft is useless then.
     must_wait: bool,
-    /// It is useless because a script that had written would have added data to a full disk.
-    lacks_disk: bool,
+    /// It is useless because a script that had written would have added data to a full disk, or has written too much.
+    lacks: Option<Shortage>,
+    /// The memory for one read of the base, and for the effects.
+    pub(crate) read_bytes_max: usize,
+    pub(crate) effects_bytes_max: usize,
+    /// What a read would have needed that has failed for that.
+    pub(crate) wanted_bytes: usize,
+    /// When its first search began.
+    pub(crate) searches_since: Option<Instant>,
     /// At the coordinator of transactions across shards: where the data are.
     remote: Option<Remote>,
     /// SCRIPT FLUSH has run on it, so the scripts that other shards still have do not count.
@@ -119,7 +133,11 @@ impl Draft {
             changed: ChangedKeys::default(),
             is_ahead: false,
             must_wait: false,
-            lacks_disk: false,
+            lacks: None,
+            read_bytes_max: usize::MAX,
+            effects_bytes_max: usize::MAX,
+            wanted_bytes: 0,
+            searches_since: None,
             remote: None,
             has_flushed_scripts: false,
         }
@@ -134,7 +152,8 @@ impl Draft {
         in_flight: &EntriesInFlight,
     ) {
         self.clear();
-        (self.is_ahead, self.must_wait, self.lacks_disk) = (!in_flight.0.is_empty(), false, false);
+        (self.is_ahead, self.must_wait, self.lacks) = (!in_flight.0.is_empty(), false, None);
+        (self.wanted_bytes, self.searches_since) = (0, None);
         let after = match self.is_ahead {
             true => self.repeat(in_flight),
             false => {
@@ -166,9 +185,14 @@ impl Draft {
         self.must_wait = true;
     }
 
-    /// The same because the disk is full.
-    pub(crate) fn interrupt_for_disk(&mut self) {
-        (self.must_wait, self.lacks_disk) = (true, true);
+    /// The same for lack of room.
+    pub(crate) fn interrupt_for(&mut self, shortage: Shortage) {
+        (self.must_wait, self.lacks) = (true, Some(shortage));
+    }
+
+    /// What it was interrupted for in that way.
+    pub(crate) fn shortage(&self) -> Option<Shortage> {
+        self.lacks
     }
 
     /// Whether a command with this key would have to wait for the entries in flight.
@@ -267,7 +291,7 @@ impl Draft {
 
     /// Bytes of the replies that ONCE keeps, in the base and on this draft.
     pub(crate) fn kept_replies_bytes(&self) -> usize {
-        self.base.database(KEPT_REPLIES).content_bytes() + self.new_replies_bytes
+        self.base.database(KEPT_REPLIES).bytes() + self.new_replies_bytes
     }
 
     /// Keeps a reply for ONCE until this time.
@@ -301,6 +325,9 @@ impl Draft {
         let spec = &call.command.spec;
         let by_patterns = has_key_patterns(call);
         self.must_wait |= self.is_ahead && (by_patterns || spec.flags.has(Flags::KEYLESS_DATA));
+        if self.effects.bytes() > self.effects_bytes_max {
+            self.interrupt_for(Shortage::Memory);
+        }
         if self.must_wait {
             return reply(MUST_WAIT);
         }
@@ -341,10 +368,15 @@ impl Draft {
     }
 
     fn read_base(&mut self, call: &Call<'_>, reply: &mut dyn FnMut(Reply<'_>)) {
-        let is_settled = self.base.read_at(std::slice::from_ref(call), self.now_ms, reply);
-        if !is_settled {
+        let within = (self.now_ms, self.read_bytes_max);
+        match self.base.read_at(std::slice::from_ref(call), within, reply) {
+            Ok(true) => {}
             // Puts the time into the log, so that all replicas agree on which keys have expired.
-            self.need_entry();
+            Ok(false) => self.need_entry(),
+            Err(lack) => {
+                self.wanted_bytes = lack.bytes();
+                reply(TOO_LARGE);
+            }
         }
     }
 

@@ -6,7 +6,6 @@ use super::{Draft, Origin};
 use crate::command::{Args, Coverage, DatabaseCommand, Group, lookup};
 use crate::indexes::{self, Overlay};
 use crate::keyspace::{Call, Keyspace};
-use crate::long_work::LongWork;
 use crate::number::parse_i64;
 
 impl Draft {
@@ -71,7 +70,7 @@ impl Draft {
             return;
         };
         let base = self.base.clone();
-        base.long_work.run(LongWork::Write, usize::MAX, || {
+        base.long_work.run(usize::MAX, || {
             for key in indexes::doomed_keys(&base, base_db, definition, self.now_ms) {
                 self.copy_up(call.db, &key, Origin::Base);
             }

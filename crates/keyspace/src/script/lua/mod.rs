@@ -295,6 +295,12 @@ impl Interpreter {
         self.environment.compiled.raw_set(name, function)
     }
 
+    /// Lets the state grow by so much, within its own limit.
+    pub(crate) fn allow_growth(&self, bytes: usize) {
+        let limit = self.memory_bytes().saturating_add(bytes).min(MEMORY_BYTES_MAX);
+        self.lua.set_memory_limit(limit).expect("the state has our allocator");
+    }
+
     /// Runs a compiled script: with KEYS and ARGV as globals, or as a function's arguments.
     pub(crate) fn run(
         &self,

@@ -182,7 +182,7 @@ fn run(
     }
     // Redis lets a script go on after its first write. That would use up the room that deletions need.
     if script.shortage == Some(Shortage::Disk) && script.wrote && spec.flags.has(Flags::DENYOOM) {
-        draft.interrupt_for_disk();
+        draft.interrupt_for(Shortage::Disk);
     }
     if writes && is_full {
         return Err(TOO_MUCH.into());
@@ -197,7 +197,7 @@ fn run(
         stay_in_slot(script, &call, &**host)?;
     }
     if is_search {
-        return answer(crate::indexes::run_on_draft(draft, &**host, call.db, args));
+        return answer(crate::indexes::run_on_draft(draft, &**host, (call.db, false), args));
     }
     let mut answered = Err(String::new());
     draft.call(&call, &mut |reply| answered = answer(reply));

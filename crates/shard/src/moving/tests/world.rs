@@ -249,13 +249,14 @@ impl World {
             segment.return_to = Some(SegmentReceiver::Task(sender));
             owner.batcher.submit([segment]);
             let segment = receiver.await.unwrap();
-            let reply = String::from_utf8(segment.response.out.to_vec()).unwrap();
+            let reply = String::from_utf8(segment.response.out.joined().to_vec()).unwrap();
             match segment.response.outcome {
                 Outcome::Done => {
                     assert!(!reply.starts_with("-TRYAGAIN"), "a write was logged after Freeze");
                     return Some(reply);
                 }
                 Outcome::Unknown(_) => return None,
+                Outcome::Partial(_) | Outcome::NoMemory => unreachable!("there is room for all"),
                 Outcome::Unavailable | Outcome::WatchOutdated => {
                     unreachable!("only the router says so")
                 }
@@ -275,12 +276,15 @@ impl World {
         let mut segment = Segment::default();
         segment.request.read(0, &[b"lrange", key.as_bytes(), b"0", b"-1"], false);
         let reader = Reader::new(
-            owner.local.keyspace.clone(),
-            Arc::new(Slots::standalone()),
+            (owner.local.keyspace.clone(), Arc::new(Slots::standalone())),
+            Arc::default(),
             Arc::default(),
         );
-        assert_eq!(reader.read_here(&mut segment, 0), ReadResult::Done);
-        let reply = String::from_utf8(segment.response.out.to_vec()).unwrap();
+        assert_eq!(
+            reader.attempt(&mut segment, 0, &keyspace::Room::QUICK),
+            Ok(ReadResult::Ended(crate::Outcome::Done))
+        );
+        let reply = String::from_utf8(segment.response.out.joined().to_vec()).unwrap();
         reply.lines().skip(2).step_by(2).map(str::to_owned).collect()
     }
 
@@ -368,8 +372,12 @@ async fn boot(
     let storage = tokio::task::spawn_blocking(move || Storage::open(&options));
     let storage = storage.await.unwrap().unwrap();
     let settings = Arc::new(Settings::default());
-    let machine =
-        Arc::new(ShardMachine::new(id, (1, Slots::clustered()), settings.clone(), Arc::default()));
+    let machine = Arc::new(ShardMachine::new(
+        id,
+        (1, Slots::clustered()),
+        settings.clone(),
+        Default::default(),
+    ));
     let blocked = machine.blocked.clone();
     let options = GroupOptions {
         group: shard,

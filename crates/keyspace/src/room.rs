@@ -1,0 +1,384 @@
+//! Reads of clients, which run within the memory and the time that their caller has for them (decision 0051).
+//!
+//! Unlike a [`Budget`](crate::budget::Budget), a room depends on the machine. So writes have none, and a read that
+//! exceeds it is not refused: it ends without a reply, and its caller runs it again with more.
+//!
+//! A read that takes long runs on clones of its keys, so that it keeps no slot locked and no write waiting.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use resp::Reply;
+
+use crate::access::{Found, KeyRef, View};
+use crate::command::Flags;
+use crate::hash::Hash;
+use crate::keyspace::{Call, Keyspace};
+use crate::list::List;
+use crate::locks::{Held, Locks, Unit};
+use crate::long_string::{LongString, StoredString};
+use crate::lookups::without_lookups;
+use crate::object::Object;
+use crate::packed::Value;
+use crate::pages::Shared;
+use crate::set::Set;
+use crate::slot_data::SlotData;
+use crate::value::Kind;
+use crate::zset::Zset;
+
+/// Work on this much data takes about a millisecond.
+pub const QUICK_BYTES: usize = 256 << 10;
+
+/// What it counts to look at a key or an element.
+pub(crate) const VISIT_BYTES: usize = 64;
+
+/// A shorter string is copied faster than it is shared.
+const SHARED_BYTES_MIN: usize = 32 << 10;
+
+/// What an element takes in the tables and replies of a command with [`Flags::COPIES`], beside its bytes.
+const COPIED_ELEMENT_BYTES: usize = 128;
+
+/// A read that cannot tell what it needs asks for this many times what it had.
+const GROWTH: usize = 8;
+
+/// A smaller key counts with its size for [`Keyspace::reply_bytes`], instead of being read.
+const UNREAD_BYTES_MAX: usize = 512;
+
+/// What a read may use.
+#[derive(Clone, Debug)]
+pub struct Room {
+    /// Memory, for each of its commands.
+    pub bytes: usize,
+    /// Others wait for its thread.
+    pub is_quick: bool,
+    /// Set when nobody wants the reply any more. Searches look at it.
+    pub is_abandoned: Option<Arc<AtomicBool>>,
+}
+
+impl Room {
+    /// For a thread that serves other clients too.
+    pub const QUICK: Room = Room { bytes: QUICK_BYTES, is_quick: true, is_abandoned: None };
+}
+
+/// Why a read has ended without a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lack {
+    /// It works on so many bytes, which is not quick.
+    Time(usize),
+    /// It needs about so much memory while it runs.
+    Work(usize),
+    /// The same, and its reply is about as large.
+    Reply(usize),
+}
+
+impl Lack {
+    /// The memory that it needs.
+    pub fn bytes(self) -> usize {
+        match self {
+            Lack::Time(_) => 0,
+            Lack::Work(bytes) | Lack::Reply(bytes) => bytes,
+        }
+    }
+}
+
+/// What the command that runs has taken of its room. Without a room, everything is granted.
+#[derive(Default)]
+pub(crate) struct Taken<'r> {
+    pub(crate) room: Option<&'r Room>,
+    /// Replies may share the stored strings.
+    shares: bool,
+    bytes: Cell<usize>,
+    lack: Cell<Option<Lack>>,
+}
+
+impl<'r> Taken<'r> {
+    /// For a draft, whose replies go to a script or to another node.
+    pub(crate) fn without_sharing(room: &'r Room) -> Taken<'r> {
+        Taken { room: Some(room), ..Taken::default() }
+    }
+
+    /// Ends the command without a reply. What its handler returns is dropped.
+    pub(crate) fn stop(&self, lack: Lack) {
+        self.lack.set(self.lack.get().or(Some(lack)));
+    }
+
+    #[inline]
+    pub(crate) fn lack(&self) -> Option<Lack> {
+        self.lack.get()
+    }
+
+    /// Whether there is time for work on so many bytes.
+    pub(crate) fn has_time(&self, bytes: usize) -> bool {
+        let has_time = bytes <= QUICK_BYTES || self.room.is_none_or(|room| !room.is_quick);
+        if !has_time {
+            self.stop(Lack::Time(bytes));
+        }
+        has_time
+    }
+
+    /// Whether the reply can have so many more bytes.
+    #[inline]
+    pub(crate) fn take(&self, bytes: usize) -> bool {
+        let Some(room) = self.room else { return true };
+        self.bytes.set(self.bytes.get() + bytes);
+        if self.bytes.get() > room.bytes {
+            self.stop(Lack::Reply(self.bytes.get().max(room.bytes.saturating_mul(GROWTH))));
+        }
+        self.lack.get().is_none()
+    }
+
+    /// Adds an element to a reply whose length is not known, if there is room.
+    #[inline]
+    pub(crate) fn push<'v>(&self, to: &mut Vec<Reply<'v>>, reply: Reply<'v>) -> bool {
+        let has_room = self.room.is_none() || self.take(reply.weight());
+        if has_room {
+            to.push(reply);
+        }
+        has_room
+    }
+
+    /// Corrects what a reply needs that had room for only so many of its `count` elements.
+    pub(crate) fn expect(&self, pushed: usize, count: usize) {
+        if let (Some(Lack::Reply(_)), Some(room)) = (self.lack.get(), self.room) {
+            let all = (room.bytes / pushed.max(1) + 1).saturating_mul(count).max(self.bytes.get());
+            self.lack.set(Some(Lack::Reply(all.saturating_add(all / 8))));
+        }
+    }
+
+    /// Collects the elements of a reply, of which there are about `count`, as far as there is room.
+    pub(crate) fn gather<T: Weighed>(
+        &self,
+        count: usize,
+        items: impl Iterator<Item = T>,
+    ) -> Vec<T> {
+        let fitting = self.room.map_or(count, |room| count.min(room.bytes / size_of::<T>()));
+        let mut gathered = Vec::with_capacity(fitting);
+        let Some(room) = self.room else {
+            gathered.extend(items);
+            return gathered;
+        };
+        let mut bytes = 0;
+        for item in items {
+            bytes += item.weight();
+            if bytes > room.bytes {
+                let all = (bytes / (gathered.len() + 1)).saturating_mul(count).max(bytes);
+                self.stop(Lack::Reply(all.saturating_add(all / 8)));
+                break;
+            }
+            gathered.push(item);
+        }
+        gathered
+    }
+}
+
+/// An element of a reply.
+pub(crate) trait Weighed {
+    /// What it takes in memory, and once more when it is encoded.
+    fn weight(&self) -> usize;
+}
+
+impl Weighed for Reply<'_> {
+    #[inline]
+    fn weight(&self) -> usize {
+        let nested =
+            if let Reply::Array(items) = self { items.iter().map(nested).sum() } else { 0 };
+        (1 + nested) * size_of::<Reply<'_>>() + self.size().copied_bytes
+    }
+}
+
+impl Weighed for (Reply<'_>, Reply<'_>) {
+    #[inline]
+    fn weight(&self) -> usize {
+        self.0.weight() + self.1.weight()
+    }
+}
+
+/// An element, and those directly in it, as in an entry of a stream.
+fn nested(reply: &Reply<'_>) -> usize {
+    if let Reply::Array(items) = reply { 1 + items.len() } else { 1 }
+}
+
+/// A stored string, as the owner of a [`Bytes`].
+struct SharedString(Shared<Box<[u8]>>);
+
+impl AsRef<[u8]> for SharedString {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl View<'_> {
+    /// The reply with the whole string at a key.
+    #[inline]
+    pub(crate) fn string_reply<'v>(&'v self, key: &[u8], string: StoredString<'v>) -> Reply<'v> {
+        match string {
+            StoredString::Bytes(bytes) if bytes.len() >= SHARED_BYTES_MIN && self.taken.shares => {
+                self.shared_string(key).map_or_else(|| string.reply(), Reply::Shared)
+            }
+            StoredString::Paged(paged) if !self.may_copy(paged.len()) => Reply::Null,
+            _ => string.reply(),
+        }
+    }
+
+    /// Whether there is room for a copy of so many bytes in the reply.
+    pub(crate) fn may_copy(&self, bytes: usize) -> bool {
+        let Taken { room, bytes: taken, .. } = &self.taken;
+        if room.is_some_and(|room| bytes > room.bytes) {
+            // This is exact, unless other strings follow.
+            self.taken.stop(Lack::Reply(taken.get() + bytes + bytes / 8));
+        }
+        self.taken.take(bytes)
+    }
+
+    #[inline(never)]
+    fn shared_string(&self, key: &[u8]) -> Option<Bytes> {
+        match self.peek(key)?.value() {
+            Value::Object(Object::String(LongString::Shared(string))) => {
+                Some(Bytes::from_owner(SharedString(string.clone())))
+            }
+            _ => None,
+        }
+    }
+
+    /// Begins a command; `false`: its keys are too large for the room.
+    #[inline]
+    pub(crate) fn has_room_for(&self, call: &Call<'_>) -> bool {
+        self.taken.bytes.set(0);
+        let spec = &call.command.spec;
+        self.taken.room.is_none()
+            || spec.flags.has(Flags::GATHERS)
+            || (spec.is_short() && !spec.flags.has(Flags::COPIES))
+            || self.weigh_keys(call)
+    }
+
+    fn weigh_keys(&self, call: &Call<'_>) -> bool {
+        let (spec, mut bytes, mut elements) = (&call.command.spec, 0, 0);
+        if spec.flags.has(Flags::KEYLESS_DATA) {
+            return self.taken.has_time(self.len().saturating_mul(VISIT_BYTES));
+        }
+        let copies = spec.flags.has(Flags::COPIES);
+        // Malformed arguments name no keys, and the reply is an error.
+        let _ = spec.key_indexes(call.args, &mut |index| {
+            let Some(found) = self.peek(call.args[index]) else { return };
+            // Reads of filters and sketches look at a few places.
+            if copies || found.kind() == Kind::Json || !found.kind().is_of_module() {
+                bytes += found.packed().heap_bytes();
+                elements += if copies { self.elements(found) } else { 0 };
+            }
+        });
+        let needed = bytes + elements * COPIED_ELEMENT_BYTES;
+        if copies && self.taken.room.is_some_and(|room| needed > room.bytes) {
+            self.taken.stop(Lack::Work(needed));
+        }
+        self.taken.has_time(bytes) && self.taken.lack().is_none()
+    }
+
+    fn elements(&self, found: Found<'_>) -> usize {
+        let list = found.data::<List>().map(|list| list.len());
+        let set = || found.data::<Set>().map(|set| set.len());
+        let zset = || found.data::<Zset>().map(|zset| zset.len());
+        let hash = || found.data::<Hash>().map(|hash| hash.len(self.now_ms()));
+        list.or_else(|_| set()).or_else(|_| zset()).or_else(|_| hash()).unwrap_or(0)
+    }
+
+    /// Clones of the keys of these calls, by slot; `None`: they are small, or the calls reach others too.
+    fn clones(&mut self, calls: &[Call<'_>]) -> Option<Vec<(Unit, Mutex<SlotData>)>> {
+        let others =
+            [Flags::KEYLESS_DATA, Flags::PATTERN_KEYS, Flags::KEPT_REPLIES, Flags::OTHER_DB];
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        for Call { command, args, db } in calls {
+            others.iter().all(|flag| !command.spec.flags.has(*flag)).then_some(())?;
+            // Malformed arguments name no keys, and the reply is an error.
+            let _ = command.spec.key_indexes(args, &mut |index| {
+                let key = KeyRef { db: *db, key: args[index] };
+                let held = self.locks.get(self.keyspace, key);
+                let packed = held.and_then(|held| held.data.get(self.keyspace.hashed(key.key)));
+                bytes += packed.map_or(0, |packed| packed.heap_bytes());
+                keys.extend(held.filter(|_| packed.is_some()).map(|held| (held.unit, key)));
+            });
+        }
+        (bytes > QUICK_BYTES).then_some(())?;
+        keys.sort_unstable_by_key(|(unit, key)| (*unit, key.key));
+        keys.dedup();
+        let mut slots: Vec<(Unit, Mutex<SlotData>)> = Vec::new();
+        for (unit, key) in keys {
+            if slots.last().is_none_or(|(last, _)| *last != unit) {
+                slots.push((unit, Mutex::default()));
+            }
+            // The access of a clone would not keep its key from being evicted.
+            self.enter(key.db);
+            without_lookups(|| self.find(key.key));
+            let hashed = self.keyspace.hashed(key.key);
+            let packed = self.locks.get_unit(unit)?.data.get(hashed)?.clone();
+            slots.last_mut()?.1.get_mut().insert(hashed.hash, packed);
+        }
+        Some(slots)
+    }
+}
+
+impl Keyspace {
+    /// [`Keyspace::read`] for a client. After a [`Lack`], the replies so far have to be dropped.
+    #[inline]
+    pub fn read_within(
+        &self,
+        calls: &[Call<'_>],
+        now_ms: u64,
+        room: &Room,
+        reply: &mut dyn FnMut(Reply<'_>),
+    ) -> Result<bool, Lack> {
+        let locks = Locks::take(self, calls);
+        let mut view = View::new(self, locks, now_ms.max(self.last_now_ms()), None);
+        view.taken = Taken { shares: true, ..Taken::without_sharing(room) };
+        match room.is_quick {
+            true => self.run_reads(&mut view, calls, reply),
+            false => self.read_clones(view, calls, reply),
+        }
+    }
+
+    fn read_clones(
+        &self,
+        mut view: View<'_>,
+        calls: &[Call<'_>],
+        reply: &mut dyn FnMut(Reply<'_>),
+    ) -> Result<bool, Lack> {
+        let Some(slots) = view.clones(calls) else {
+            return self.run_reads(&mut view, calls, reply);
+        };
+        let layout = || (self.map_version(), self.hash_seed());
+        let (before, log_ms, now_ms) = (layout(), self.last_now_ms(), view.now_ms());
+        let taken = std::mem::take(&mut view.taken);
+        drop(view);
+        let held = slots.iter().map(|(unit, data)| Held { unit: *unit, data: data.lock() });
+        let mut view = View::new(self, Locks::Many(held.collect()), now_ms, None);
+        (view.taken, view.cloned_at_ms) = (taken, Some(log_ms));
+        let is_settled = self.run_reads(&mut view, calls, reply)?;
+        // After SWAPDB or a snapshot, the keys were looked for in other places.
+        if layout() == before { Ok(is_settled) } else { Err(Lack::Time(QUICK_BYTES)) }
+    }
+
+    /// About the size of a read's reply if it ran now, without more than a moment's work. No client notices.
+    pub fn reply_bytes(&self, call: &Call<'_>) -> usize {
+        let calls = std::slice::from_ref(call);
+        // With random numbers, it counts no lookups.
+        let mut view = View::new(self, Locks::take(self, calls), self.last_now_ms(), Some(1));
+        view.enter(call.db);
+        let mut bytes = 0;
+        // Malformed arguments name no keys, and the reply is an error.
+        let _ = call.command.spec.key_indexes(call.args, &mut |index| {
+            bytes += view.peek(call.args[index]).map_or(0, |found| found.packed().heap_bytes());
+        });
+        let crate::Run::Read(run) = call.command.run.attempt() else { return 0 };
+        if bytes <= UNREAD_BYTES_MAX && !call.command.spec.flags.has(Flags::KEYLESS_DATA) {
+            return bytes;
+        }
+        view.taken = Taken::without_sharing(&Room::QUICK);
+        let size = view.has_room_for(call).then(|| run(&view, call.args).size().bytes());
+        view.taken.lack().map_or(size.unwrap_or(0), |lack| match lack {
+            Lack::Time(_) => QUICK_BYTES,
+            Lack::Work(bytes) | Lack::Reply(bytes) => bytes,
+        })
+    }
+}

@@ -1,0 +1,246 @@
+//! The memory budget of a process (decision 0051). All its nodes share one [`Memory`].
+//!
+//! Whatever grows with a client's request is held on an [`Account`], by a guard that releases it on drop. What is about
+//! to be allocated is *reserved* first, which may wait. What exists already is *charged*, which never does.
+//!
+//! | topic | where |
+//! |---|---|
+//! | the limit of the process, and how much of it is in use | `system` |
+//! | how that is divided between data, clients and work | `plan` |
+//! | reservations, and who waits for them | `pool` |
+//! | equal parts of long replies, which are stored once | `chunks` |
+//! | threads for work that takes long | `lanes` |
+//!
+//! Invariant: whoever holds [`Account::Work`] waits for no other account, and for no client. So two processes that serve
+//! each other's clients cannot wait for each other.
+//!
+//! Leaves out: what is refused, and which client is closed.
+
+mod chunks;
+mod lanes;
+mod plan;
+mod pool;
+mod system;
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+pub use self::chunks::CHUNK_BYTES;
+pub use self::lanes::{Lane, Turn};
+pub use self::plan::{Plan, advised_bytes};
+pub use self::pool::{Held, NoRoom, SMALL_BYTES_MAX};
+pub use self::system::Usage;
+
+use self::chunks::Chunks;
+use self::lanes::Lanes;
+use self::pool::Pool;
+use self::system::System;
+
+/// A measurement is used for this long, unless much has been allocated since.
+const MEASUREMENT_AGE_MAX: Duration = Duration::from_millis(20);
+const UNMEASURED_BYTES_MAX: usize = 4 << 20;
+
+/// What memory is held for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Account {
+    /// Commands from their first byte to their execution, with the copies on their way into the log.
+    Requests,
+    /// Replies and messages until their clients have read them.
+    Replies,
+    /// Long reads and searches while they run, and their replies until another node has them.
+    Work,
+}
+
+impl Account {
+    /// All of them, each with its name in metrics.
+    pub const ALL: [(Account, &'static str); 3] =
+        [(Account::Requests, "requests"), (Account::Replies, "replies"), (Account::Work, "work")];
+}
+
+/// A replica, whose data share the process.
+pub trait Tenant: Send + Sync {
+    /// The size of its data and indexes.
+    fn data_bytes(&self) -> usize;
+
+    /// Its `maxmemory`; 0: none.
+    fn data_bytes_max(&self) -> usize;
+
+    /// Tells it the result of a measurement. Must be quick, and must not measure.
+    fn follow(&self, plan: &Plan);
+}
+
+/// Where the limit and the use of a process are read.
+enum Source {
+    System(System),
+    /// A simulation or a test, in which the process uses only its data and what is charged.
+    Model,
+}
+
+/// See the module's documentation.
+pub struct Memory {
+    accounts: [AtomicUsize; Account::ALL.len()],
+    /// The part of the accounts that is reserved, and so may not be resident yet.
+    reserved_bytes: AtomicUsize,
+    /// When the accounts exceed this, the process is measured again.
+    measure_at_bytes: AtomicUsize,
+    clients: Pool,
+    work: Pool,
+    chunks: Chunks,
+    lanes: Lanes,
+    state: Mutex<State>,
+    pressure: Notify,
+}
+
+struct State {
+    source: Source,
+    /// The setting `memory-limit`; 0: none.
+    configured_bytes: usize,
+    tenants: Vec<Weak<dyn Tenant>>,
+    plan: Plan,
+    measured_at: Option<Instant>,
+    /// The size of the data when the process last ran short of memory, for as long as it is.
+    short_at_bytes: Option<usize>,
+}
+
+impl Default for Memory {
+    /// For tests and simulations: it has no threads, and no limit until one is set.
+    fn default() -> Memory {
+        Memory::new(Source::Model, Lanes::inline())
+    }
+}
+
+impl Memory {
+    /// The memory of this process.
+    pub fn of_process() -> Memory {
+        let memory = Memory::new(Source::System(System::find()), Lanes::with_threads());
+        memory.measure();
+        memory
+    }
+
+    fn new(source: Source, lanes: Lanes) -> Memory {
+        let plan = Plan::of(Usage::UNLIMITED, &[], 0, &mut None);
+        let (tenants, measured_at, short_at_bytes) = Default::default();
+        let state =
+            State { source, configured_bytes: 0, tenants, plan, measured_at, short_at_bytes };
+        Memory {
+            accounts: Default::default(),
+            reserved_bytes: AtomicUsize::new(0),
+            measure_at_bytes: AtomicUsize::new(UNMEASURED_BYTES_MAX),
+            clients: Pool::new(plan.clients_bytes),
+            work: Pool::new(plan.work_bytes),
+            chunks: Chunks::default(),
+            lanes,
+            state: Mutex::new(state),
+            pressure: Notify::new(),
+        }
+    }
+
+    /// Sets the limit in place of the system's; 0: the system's counts.
+    pub fn set_limit(&self, bytes: usize) {
+        self.state.lock().configured_bytes = bytes;
+        self.measure();
+    }
+
+    /// Counts a replica's data for as long as it lives.
+    pub fn add_tenant(&self, tenant: Weak<dyn Tenant>) {
+        self.state.lock().tenants.push(tenant);
+        self.measure();
+    }
+
+    /// What an account holds.
+    pub fn held_bytes(&self, account: Account) -> usize {
+        self.accounts[account as usize].load(Ordering::Relaxed)
+    }
+
+    /// The part of all accounts that is reserved.
+    pub fn reserved_bytes(&self) -> usize {
+        self.reserved_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The division of the memory, as of a moment ago.
+    pub fn plan(&self) -> Plan {
+        let state = self.state.lock();
+        let is_recent = state.measured_at.is_some_and(|at| at.elapsed() < MEASUREMENT_AGE_MAX);
+        if is_recent {
+            return state.plan;
+        }
+        drop(state);
+        self.measure()
+    }
+
+    /// The same as of the last measurement, which costs no system call.
+    pub fn last_plan(&self) -> Plan {
+        self.state.lock().plan
+    }
+
+    /// Measures the process now, and tells its tenants.
+    pub fn measure(&self) -> Plan {
+        let state = &mut *self.state.lock();
+        state.tenants.retain(|tenant| tenant.strong_count() > 0);
+        let tenants: Vec<Arc<dyn Tenant>> =
+            state.tenants.iter().filter_map(Weak::upgrade).collect();
+        let sizes: Vec<(usize, usize)> =
+            tenants.iter().map(|it| (it.data_bytes(), it.data_bytes_max())).collect();
+        let held = self.all_held_bytes();
+        let charged = held.saturating_sub(self.reserved_bytes());
+        let usage = match &mut state.source {
+            Source::System(system) => {
+                state.measured_at = Some(Instant::now());
+                system.usage(state.configured_bytes)
+            }
+            Source::Model => {
+                let used_bytes = charged + sizes.iter().map(|(bytes, _)| bytes).sum::<usize>();
+                Usage::of_process(state.configured_bytes, used_bytes)
+            }
+        };
+        let plan = Plan::of(usage, &sizes, charged, &mut state.short_at_bytes);
+        state.plan = plan;
+        self.measure_at_bytes.store(held + UNMEASURED_BYTES_MAX, Ordering::Relaxed);
+        self.clients.set_size(plan.clients_bytes);
+        self.work.set_size(plan.work_bytes);
+        tenants.iter().for_each(|tenant| tenant.follow(&plan));
+        if plan.is_short {
+            self.note_pressure();
+        }
+        plan
+    }
+
+    /// What may still be allocated beyond all reservations.
+    pub fn spare_bytes(&self) -> usize {
+        self.plan().spare_bytes.saturating_sub(self.reserved_bytes())
+    }
+
+    /// Whether clients hold all that is meant for them, so that no reply should be buffered without need.
+    #[inline]
+    pub fn is_tight(&self) -> bool {
+        self.pool_bytes(Account::Replies) > self.clients.size()
+    }
+
+    /// Whether a client has waited for room so long that one which holds much, and does not read, should be closed.
+    pub fn is_starved(&self) -> bool {
+        self.clients.is_starved() || self.work.is_starved()
+    }
+
+    /// How many wait for room or for a thread.
+    pub fn waiters(&self) -> usize {
+        self.clients.waiters() + self.work.waiters() + self.lanes.waiters()
+    }
+
+    /// Wakes [`Memory::pressure`].
+    pub fn note_pressure(&self) {
+        self.pressure.notify_one();
+    }
+
+    /// Resolves when clients may have to be closed. For one task.
+    pub async fn pressure(&self) {
+        self.pressure.notified().await;
+    }
+
+    fn all_held_bytes(&self) -> usize {
+        self.accounts.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum()
+    }
+}

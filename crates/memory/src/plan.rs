@@ -1,0 +1,193 @@
+//! How the memory of a process is divided. Pure: it follows from one measurement and the sizes of the replicas.
+
+use bytesize::ByteSize;
+
+use crate::system::Usage;
+
+/// What a replica takes beside its data: its log's buffers, its threads and its tables of slots.
+const REPLICA_BYTES: usize = 30 << 20;
+
+/// What the advice adds for all clients and their work.
+const CLIENTS_BYTES: usize = 256 << 20;
+
+/// Nothing is planned for this share of the limit, within these bounds. It is for Raft, for small commands, and for
+/// what is allocated between two measurements.
+const MARGIN_ONE_IN: usize = 16;
+const MARGIN_BYTES_MIN: usize = 8 << 20;
+const MARGIN_BYTES_MAX: usize = 1 << 30;
+
+/// Work has this share, and clients at least as much, however full the process is.
+const WORK_ONE_IN: usize = 16;
+const WORK_BYTES_MIN: usize = 8 << 20;
+const CLIENTS_BYTES_MIN_MAX: usize = 64 << 20;
+
+/// The memory that a process should have for replicas with these values of `maxmemory`. Checkpoints and fragmentation
+/// take up to a third of the data.
+pub fn advised_bytes(maxmemory: impl IntoIterator<Item = usize>) -> usize {
+    let of_replica = |bytes: usize| bytes.saturating_add(bytes / 3 + REPLICA_BYTES);
+    maxmemory.into_iter().map(of_replica).fold(CLIENTS_BYTES, usize::saturating_add)
+}
+
+/// See the module's documentation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Plan {
+    /// The measurement.
+    pub usage: Usage,
+    /// What is free beyond the margin.
+    pub spare_bytes: usize,
+    /// Less than the margin is free.
+    pub is_short: bool,
+    /// By how much the data of each replica may grow, if all do; 0: the process is full.
+    pub growth_bytes: usize,
+    /// What requests and replies may take without waiting.
+    pub clients_bytes: usize,
+    /// The same for those that have waited. It is more if the limit exceeds the advice.
+    pub clients_bytes_max: usize,
+    /// What long reads and searches may take at once.
+    pub work_bytes: usize,
+    /// The sum of the replicas' `maxmemory`, and [`advised_bytes`] for it; `None`: a replica has none.
+    wanted: Option<(usize, usize)>,
+}
+
+impl Plan {
+    /// `replicas` has each one's size and `maxmemory`. `short_at_bytes` is kept from one plan to the next.
+    pub(crate) fn of(
+        usage: Usage,
+        replicas: &[(usize, usize)],
+        charged_bytes: usize,
+        short_at_bytes: &mut Option<usize>,
+    ) -> Plan {
+        let (limit, count) = (usage.limit_bytes, replicas.len().max(1));
+        let data: usize = replicas.iter().map(|(bytes, _)| bytes).sum();
+        let maxmemory = || replicas.iter().map(|(_, max)| *max);
+        let wanted = (!replicas.is_empty() && maxmemory().all(|max| max > 0))
+            .then(|| (maxmemory().fold(0, usize::saturating_add), advised_bytes(maxmemory())));
+        let fitting = wanted.filter(|(sum, _)| fits(*sum, limit)).map_or(0, |(sum, _)| sum);
+        let data_max = (limit.saturating_sub(count * REPLICA_BYTES) / 5 * 4).max(limit / 2);
+        // Eviction lets the data exceed `maxmemory` for a moment, and the replies of ONCE are beside it.
+        let data_max = data_max.max(fitting + fitting / 8);
+        let margin = (limit / MARGIN_ONE_IN).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX);
+        let spare_bytes = usage.free_bytes.saturating_sub(margin);
+        let is_short = spare_bytes == 0;
+        // Deleted keys leave room for new ones, though their memory seldom returns to the system.
+        *short_at_bytes = is_short.then(|| short_at_bytes.unwrap_or(data));
+        let room = match *short_at_bytes {
+            Some(_) if usage.free_bytes < margin / 2 => 0,
+            Some(bytes) => bytes.max(fitting + fitting / 32).saturating_sub(data),
+            None => spare_bytes,
+        };
+        let target = wanted.map_or(limit, |(_, advised)| advised.min(limit));
+        let work_bytes = (target / WORK_ONE_IN).max(WORK_BYTES_MIN);
+        // Half of what is left when the data have reached `maxmemory`.
+        let for_clients = |spare: usize| {
+            let left =
+                spare.saturating_add(charged_bytes).saturating_sub(fitting.saturating_sub(data));
+            (left / 2).max(work_bytes.min(CLIENTS_BYTES_MIN_MAX))
+        };
+        let spare_of_target = target.saturating_sub(usage.own_bytes + target / MARGIN_ONE_IN);
+        Plan {
+            usage,
+            spare_bytes,
+            is_short,
+            growth_bytes: room.min(data_max.saturating_sub(data)) / count,
+            clients_bytes: for_clients(spare_bytes.min(spare_of_target)),
+            clients_bytes_max: for_clients(spare_bytes),
+            work_bytes,
+            wanted,
+        }
+    }
+
+    /// Whether commands that add data have to be refused.
+    pub fn is_full(&self) -> bool {
+        self.growth_bytes == 0
+    }
+
+    /// What the leaders of this process' replicas are told: [`Plan::spare_bytes`], and 0 only if it is full. If other
+    /// programs have taken the machine's memory, that is no reason to refuse the writes of a whole shard.
+    pub fn reported_bytes(&self) -> Option<usize> {
+        let is_own_doing = self.usage.own_bytes >= self.usage.limit_bytes / 2;
+        match self.is_full() {
+            true => is_own_doing.then_some(0),
+            false => Some(self.spare_bytes.max(1)).filter(|_| is_own_doing || !self.is_short),
+        }
+    }
+
+    /// What an operator has to know, as the rest of a sentence about the process.
+    pub fn warning(&self) -> Option<String> {
+        let size = |bytes: usize| ByteSize(bytes as u64);
+        let limit = size(self.usage.limit_bytes);
+        match self.wanted {
+            Some((sum, advised)) if !fits(sum, self.usage.limit_bytes) => Some(format!(
+                "has {limit} of memory, but needs {} for a maxmemory of {} in all: lower maxmemory, or give it more \
+                 memory",
+                size(advised),
+                size(sum),
+            )),
+            _ if self.is_full() => Some(format!(
+                "has nearly used up its {limit} of memory, so commands that add data get OOM: delete keys, or give it \
+                 more memory"
+            )),
+            _ => None,
+        }
+    }
+}
+
+/// Whether data of this size leave room for their checkpoints.
+fn fits(data_bytes: usize, limit_bytes: usize) -> bool {
+    data_bytes / 3 <= limit_bytes.div_ceil(4)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: usize = 1 << 20;
+
+    fn plan(limit_mb: usize, used_mb: usize, replicas: &[(usize, usize)]) -> Plan {
+        let replicas: Vec<_> = replicas.iter().map(|(data, max)| (data * MB, max * MB)).collect();
+        Plan::of(Usage::of_process(limit_mb * MB, used_mb * MB), &replicas, 0, &mut None)
+    }
+
+    #[test]
+    fn clients_leave_the_data_their_maxmemory() {
+        let limit = advised_bytes([200 * MB; 3]) / MB;
+        let empty = plan(limit, 80, &[(0, 200); 3]);
+        assert!((80 + 600) * MB + empty.clients_bytes + empty.work_bytes < limit * MB * 15 / 16);
+        assert!(!plan(limit, 890, &[(203, 200); 3]).is_full());
+    }
+
+    #[test]
+    fn a_larger_machine_is_used_only_for_clients_that_have_waited() {
+        let [advised, large] = [1146, 64_000].map(|limit| plan(limit, 80, &[(0, 200); 3]));
+        assert!(large.clients_bytes.abs_diff(advised.clients_bytes) < MB);
+        assert!(large.clients_bytes_max > 30_000 * MB);
+    }
+
+    #[test]
+    fn data_without_maxmemory_stop_before_the_limit() {
+        assert!(!plan(1030, 850, &[(790, 0)]).is_full());
+        assert!(plan(1030, 860, &[(801, 0)]).is_full());
+        assert!(plan(1030, 1000, &[(500, 0)]).is_full(), "whatever has taken the memory");
+    }
+
+    #[test]
+    fn deleted_keys_make_room_though_the_process_stays_as_large() {
+        let (usage, mut short_at) = (Usage::of_process(1024 * MB, 970 * MB), None);
+        let mut is_full = |mb| Plan::of(usage, &[(mb * MB, 0)], 0, &mut short_at).is_full();
+        assert_eq!([700, 600, 700].map(&mut is_full), [true, false, true]);
+    }
+
+    #[test]
+    fn three_quarters_of_the_limit_fit() {
+        assert_eq!(plan(400, 50, &[(0, 300)]).warning(), None);
+        let warning = plan(400, 50, &[(0, 200); 2]).warning().unwrap();
+        assert!(warning.starts_with("has 400.0 MiB of memory, but needs 849.3 MiB"), "{warning}");
+    }
+
+    #[test]
+    fn other_programs_do_not_stop_the_writes_of_a_shard() {
+        let usage = Usage { limit_bytes: 1024 * MB, free_bytes: 0, own_bytes: 100 * MB };
+        let plan = Plan::of(usage, &[(50 * MB, 0)], 0, &mut None);
+        assert_eq!((plan.is_full(), plan.reported_bytes()), (true, None));
+    }
+}

@@ -1,0 +1,380 @@
+//! Reservations, and who waits for them. Clients have one pool, and work another.
+//!
+//! A reservation is granted by the first of these that applies:
+//! 1. The pool has room. Small reservations have some more, and a queue of their own.
+//! 2. Nobody else overdraws the pool, and the process has the memory. So one request of any size goes on at a time,
+//!    and requests that grow step by step cannot wait for each other for ever.
+//! 3. It has waited for [`PATIENCE`], and the process has more memory than it was advised to.
+//!
+//! It is refused if it could never fit, or if nothing was released for [`SILENCE_MAX`].
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{Mutex, Notify};
+use tokio::time::{Instant, timeout};
+
+use crate::{Account, Memory, Plan};
+
+/// The largest small reservation: a value of 1 MiB with its copies.
+pub const SMALL_BYTES_MAX: usize = 4 << 20;
+
+/// Small reservations may exceed the pool by this share of it.
+const SMALL_ONE_IN: usize = 4;
+
+/// See the module's documentation.
+const PATIENCE: Duration = Duration::from_millis(if cfg!(test) { 200 } else { 1_000 });
+const SILENCE_MAX: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 60 });
+
+/// How often the first waiter measures the process again. Data that are deleted release nothing here.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The process does not have the memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NoRoom;
+
+impl NoRoom {
+    /// The error for a command that was not executed.
+    pub const TEXT: &str = "OOM the machine has too little memory left for this command or its reply: ask for less at \
+        once, or give the machine more memory";
+}
+
+pub(crate) struct Pool {
+    size: AtomicUsize,
+    /// For small reservations, for others, and for those that grow. Only the holder of one asks for room.
+    queues: [Mutex<()>; 3],
+    waiters: AtomicUsize,
+    /// Those of them who are first in their queues, and have run out of patience.
+    starved: AtomicUsize,
+    is_overdrawn: AtomicBool,
+    /// Counts releases while anybody waits.
+    releases: AtomicU64,
+    released: Notify,
+}
+
+impl Pool {
+    pub(crate) fn new(size: usize) -> Pool {
+        let (queues, waiters, starved, is_overdrawn, releases, released) = Default::default();
+        Pool { size: size.into(), queues, waiters, starved, is_overdrawn, releases, released }
+    }
+
+    #[inline]
+    pub(crate) fn size(&self) -> usize {
+        self.size.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_size(&self, bytes: usize) {
+        self.size.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn waiters(&self) -> usize {
+        self.waiters.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn is_starved(&self) -> bool {
+        self.starved.load(Ordering::Relaxed) > 0
+    }
+
+    fn note_release(&self) {
+        if self.waiters() > 0 {
+            self.releases.fetch_add(1, Ordering::Relaxed);
+            self.released.notify_waiters();
+        }
+    }
+}
+
+/// Counts something until it is dropped.
+pub(crate) struct Counted<'c>(&'c AtomicUsize);
+
+impl Counted<'_> {
+    pub(crate) fn on(count: &AtomicUsize) -> Counted<'_> {
+        count.fetch_add(1, Ordering::SeqCst);
+        Counted(count)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// Memory on an account, until this is dropped.
+pub struct Held {
+    memory: Arc<Memory>,
+    account: Account,
+    bytes: usize,
+    /// The bytes may not be allocated yet.
+    is_reserved: bool,
+    overdraws: bool,
+}
+
+impl Memory {
+    /// Counts memory that is in use.
+    pub fn charge(self: &Arc<Memory>, account: Account, bytes: usize) -> Held {
+        let mut held = Held::none(self, account);
+        held.is_reserved = false;
+        held.resize(bytes);
+        held
+    }
+
+    /// A reservation of nothing, which can grow.
+    pub fn nothing(self: &Arc<Memory>, account: Account) -> Held {
+        Held::none(self, account)
+    }
+
+    /// Reserves memory that would be welcome, if its pool is at least half empty.
+    pub fn reserve_if_ample(self: &Arc<Memory>, account: Account, bytes: usize) -> Option<Held> {
+        let pool = self.pool(account);
+        (self.pool_bytes(account) + bytes <= pool.size() / 2 && pool.waiters() == 0).then(|| {
+            let mut held = Held::none(self, account);
+            held.resize(bytes);
+            held
+        })
+    }
+
+    /// Reserves memory for what cannot wait, however full its pool is.
+    pub fn reserve_now(self: &Arc<Memory>, account: Account, bytes: usize) -> Result<Held, NoRoom> {
+        let mut held = Held::none(self, account);
+        (bytes <= SMALL_BYTES_MAX || bytes <= self.spare_bytes()).then_some(()).ok_or(NoRoom)?;
+        held.resize(bytes);
+        Ok(held)
+    }
+
+    /// Waits for room. Cancel-safe.
+    pub async fn reserve(
+        self: &Arc<Memory>,
+        account: Account,
+        bytes: usize,
+    ) -> Result<Held, NoRoom> {
+        let mut held = Held::none(self, account);
+        held.grow(bytes).await.map(|()| held)
+    }
+
+    /// The most that a reservation could get when all others have ended.
+    pub fn obtainable_bytes(&self) -> usize {
+        self.obtainable(&self.plan(), 0).max(SMALL_BYTES_MAX)
+    }
+
+    fn obtainable(&self, plan: &Plan, own_bytes: usize) -> usize {
+        // Reservations are partly resident, and may be counted twice here.
+        plan.spare_bytes + self.all_held_bytes().saturating_sub(own_bytes)
+    }
+
+    fn pool(&self, account: Account) -> &Pool {
+        if account == Account::Work { &self.work } else { &self.clients }
+    }
+
+    /// What the pool of an account holds.
+    #[inline]
+    pub(crate) fn pool_bytes(&self, account: Account) -> usize {
+        match account {
+            Account::Work => self.held_bytes(account),
+            _ => self.held_bytes(Account::Requests) + self.held_bytes(Account::Replies),
+        }
+    }
+}
+
+impl Held {
+    fn none(memory: &Arc<Memory>, account: Account) -> Held {
+        Held { memory: memory.clone(), account, bytes: 0, is_reserved: true, overdraws: false }
+    }
+
+    /// How much it is.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Changes that without waiting.
+    pub fn resize(&mut self, bytes: usize) {
+        let (memory, before) = (&self.memory, std::mem::replace(&mut self.bytes, bytes));
+        if bytes == before {
+            return;
+        }
+        let change = bytes.wrapping_sub(before);
+        memory.accounts[self.account as usize].fetch_add(change, Ordering::SeqCst);
+        if self.is_reserved {
+            memory.reserved_bytes.fetch_add(change, Ordering::Relaxed);
+        }
+        if bytes < before {
+            let pool = memory.pool(self.account);
+            if bytes <= SMALL_BYTES_MAX && std::mem::take(&mut self.overdraws) {
+                pool.is_overdrawn.store(false, Ordering::SeqCst);
+            }
+            pool.note_release();
+        } else if memory.all_held_bytes() > memory.measure_at_bytes.load(Ordering::Relaxed) {
+            memory.measure();
+        }
+    }
+
+    /// Waits until it can be so many bytes in all. Cancel-safe.
+    pub async fn grow(&mut self, bytes: usize) -> Result<(), NoRoom> {
+        let memory = self.memory.clone();
+        let (pool, is_small) = (memory.pool(self.account), bytes <= SMALL_BYTES_MAX);
+        if bytes <= self.bytes || ((is_small || pool.waiters() == 0) && self.take_room(bytes)) {
+            return Ok(());
+        }
+        let (_waits, mut since) = (Counted::on(&pool.waiters), Instant::now());
+        let queue = if is_small { 0 } else { 1 + usize::from(self.bytes > SMALL_BYTES_MAX) };
+        let _first = match self.overdraws {
+            true => None,
+            false => Some(pool.queues[queue].lock().await),
+        };
+        if !is_small {
+            since = Instant::now();
+        }
+        let (mut last_release, mut starved) = ((0, Instant::now()), None);
+        loop {
+            let released = pool.released.notified();
+            let (plan, is_impatient) = (memory.plan(), since.elapsed() >= PATIENCE);
+            if self.take_room(bytes) || self.take_beyond(bytes, &plan, is_impatient) {
+                return Ok(());
+            }
+            let releases = pool.releases.load(Ordering::Relaxed);
+            if releases != last_release.0 {
+                last_release = (releases, Instant::now());
+            }
+            if is_impatient {
+                starved.get_or_insert_with(|| Counted::on(&pool.starved));
+                memory.note_pressure();
+            }
+            // Freed memory takes a moment to return to the system.
+            let obtainable = memory.obtainable(&plan, self.bytes);
+            let is_hopeless = bytes - self.bytes > plan.usage.limit_bytes
+                || (is_impatient && bytes - self.bytes > obtainable);
+            if is_hopeless || last_release.1.elapsed() >= SILENCE_MAX {
+                return Err(NoRoom);
+            }
+            // It looks again in either case.
+            let _ = timeout(RECHECK_INTERVAL, released).await;
+        }
+    }
+
+    /// The first rule.
+    fn take_room(&mut self, bytes: usize) -> bool {
+        let (memory, more) = (&self.memory, bytes - self.bytes);
+        let (size, used) = (memory.pool(self.account).size(), memory.pool_bytes(self.account));
+        let has_room = match bytes <= SMALL_BYTES_MAX {
+            true => used + more <= size + size / SMALL_ONE_IN,
+            false => used + more <= size && more <= memory.spare_bytes(),
+        };
+        if has_room {
+            self.resize(bytes);
+        }
+        has_room
+    }
+
+    /// The other two.
+    fn take_beyond(&mut self, bytes: usize, plan: &Plan, is_impatient: bool) -> bool {
+        let (memory, more) = (&self.memory, bytes - self.bytes);
+        let (pool, used) = (memory.pool(self.account), memory.pool_bytes(self.account));
+        // What it has reserved before is resident by now.
+        if more
+            > plan.spare_bytes.saturating_sub(memory.reserved_bytes().saturating_sub(self.bytes))
+        {
+            return false;
+        }
+        // One overdraft after the other would fill the process with replies that nobody reads.
+        let unread = memory.all_held_bytes().saturating_sub(memory.reserved_bytes());
+        if !self.overdraws
+            && bytes > SMALL_BYTES_MAX
+            && (self.account == Account::Work || unread <= pool.size())
+        {
+            self.overdraws = !pool.is_overdrawn.swap(true, Ordering::SeqCst);
+        }
+        let is_granted = self.overdraws
+            || (is_impatient
+                && self.account != Account::Work
+                && used + more <= plan.clients_bytes_max);
+        if is_granted {
+            self.resize(bytes);
+        }
+        is_granted
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::{FutureExt, poll};
+
+    use super::*;
+
+    const MB: usize = 1 << 20;
+
+    /// Its clients have 480 MB.
+    fn memory() -> Arc<Memory> {
+        let memory = Arc::<Memory>::default();
+        memory.set_limit(1024 * MB);
+        memory
+    }
+
+    fn at_once(memory: &Arc<Memory>, mb: usize) -> Held {
+        memory.reserve(Account::Replies, mb * MB).now_or_never().unwrap().unwrap()
+    }
+
+    #[tokio::test]
+    async fn one_request_at_a_time_exceeds_the_pool_and_small_ones_pass() {
+        let memory = memory();
+        let (within, beyond) = (at_once(&memory, 450), at_once(&memory, 100));
+        let mut third = pin!(memory.reserve(Account::Replies, 100 * MB));
+        assert!(poll!(&mut third).is_pending());
+        drop((at_once(&memory, 1), beyond));
+        let third = third.await.unwrap();
+        assert_eq!(memory.held_bytes(Account::Replies), 550 * MB);
+        drop((within, third));
+        assert_eq!((memory.all_held_bytes(), memory.reserved_bytes(), memory.waiters()), (0, 0, 0));
+    }
+
+    #[tokio::test]
+    async fn requests_that_grow_do_not_wait_for_each_other_for_ever() {
+        let memory = memory();
+        let grow = |_| async {
+            let mut held = memory.nothing(Account::Requests);
+            for mb in (20..=400).step_by(20) {
+                held.grow(mb * MB).await?;
+                tokio::task::yield_now().await;
+            }
+            Ok::<(), NoRoom>(())
+        };
+        assert_eq!(futures::future::join_all((0..10).map(grow)).await, [Ok(()); 10]);
+    }
+
+    #[tokio::test]
+    async fn what_can_never_fit_is_refused() {
+        let memory = memory();
+        let mut other = memory.charge(Account::Work, 1000);
+        let releases = async {
+            for bytes in (0..1000).rev() {
+                other.resize(bytes);
+                tokio::time::sleep(RECHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            refused = memory.reserve(Account::Work, 1000 * MB) => assert!(refused.is_err()),
+            () = releases => panic!("it has waited for as long as others release memory"),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_waiter_is_refused_only_if_nobody_reads() {
+        let memory = memory();
+        let mut unread = memory.charge(Account::Replies, 600 * MB);
+        let mut waiting = pin!(memory.reserve(Account::Replies, 100 * MB));
+        for mb in (590..600).rev() {
+            assert!(timeout(SILENCE_MAX / 8, &mut waiting).await.is_err());
+            unread.resize(mb * MB);
+        }
+        assert!(memory.is_starved());
+        assert!(waiting.await.is_err());
+    }
+}

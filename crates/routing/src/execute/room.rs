@@ -1,0 +1,109 @@
+//! Reserves the memory for a request's replies before they exist (decision 0051).
+//!
+//! A request is sent with the room that its connection usually needs. If that is too little, nothing is executed, and it
+//! is sent again when more is reserved.
+
+use std::sync::Arc;
+
+use memory::{Account, Held, Memory, NoRoom};
+use shard::{FREE_ROOM_BYTES, Hangups, Outcome, ReplySink, Segment};
+use tokio::time::sleep;
+
+/// A pipeline gets more room only for a single reply. Its client reads these before the next ones are computed.
+const PIPELINE_ROOM_MAX: usize = 2 << 20;
+
+/// By how much the room grows while it is too little for an unknown number of replies.
+pub(crate) const GROWTH: usize = 4;
+
+/// The room of one request.
+pub(super) struct Room {
+    held: Option<Held>,
+    /// Its caller has reserved it.
+    is_given: bool,
+}
+
+/// Why a request gets no more room.
+pub(crate) enum Denial {
+    NoRoom,
+    HungUp,
+}
+
+impl Room {
+    /// Gives a request the room that is there without waiting.
+    #[inline]
+    pub(super) fn offer(memory: &Arc<Memory>, segment: &mut Segment) -> Room {
+        // What a blocked command will pop is not known.
+        if segment.request.room > 0 || segment.request.blocking().is_some() {
+            return Room { held: None, is_given: true };
+        }
+        let usual = Some(segment.usual_room).filter(|bytes| *bytes > FREE_ROOM_BYTES);
+        let held = usual.and_then(|bytes| memory.reserve_if_ample(Account::Replies, bytes));
+        segment.request.room = held.as_ref().map_or(FREE_ROOM_BYTES, Held::bytes);
+        Room { held, is_given: false }
+    }
+
+    /// Whether an outcome asks for [`Room::raise`].
+    pub(super) fn is_too_little(&self, outcome: Outcome) -> bool {
+        outcome == Outcome::Partial(0) && !self.is_given
+    }
+
+    /// Waits for the room that a request has asked for.
+    pub(super) async fn raise(
+        &mut self,
+        memory: &Arc<Memory>,
+        sink: &impl ReplySink,
+        Segment { request, response, .. }: &mut Segment,
+    ) -> Result<(), Denial> {
+        self.held = None;
+        let wanted = response.wanted_bytes.max(request.room.saturating_add(1));
+        let least = if request.records() > 1 { PIPELINE_ROOM_MAX } else { 0 };
+        let bytes = with_growth(wanted).max(least).min(memory.obtainable_bytes().max(wanted));
+        self.held = Some(reserve(memory, sink, bytes).await?);
+        request.room = bytes;
+        Ok(())
+    }
+
+    /// The replies have arrived, and are charged where they are.
+    #[inline]
+    pub(super) fn end(self, segment: &mut Segment) {
+        let Segment { request, response, usual_room, .. } = segment;
+        response.held = None;
+        if self.is_given {
+            return;
+        }
+        let room = std::mem::take(&mut request.room);
+        let needed = match response.outcome {
+            Outcome::Partial(_) | Outcome::TooLong(_) if response.wanted_bytes > 0 => {
+                with_growth(response.wanted_bytes)
+                    .max(room.saturating_mul(GROWTH).min(PIPELINE_ROOM_MAX))
+            }
+            _ if request.records() > 1 => (2 * response.out.len()).min(PIPELINE_ROOM_MAX),
+            _ => with_growth(response.out.len()),
+        };
+        // A client with large and small replies in turn would need two attempts for each large one.
+        *usual_room = needed.max(*usual_room - usual_room.div_ceil(32));
+    }
+}
+
+/// The data may grow until the next attempt.
+pub(crate) fn with_growth(bytes: usize) -> usize {
+    bytes.saturating_add(bytes / 8)
+}
+
+/// Waits for room for replies, for as long as their client stays.
+pub(crate) async fn reserve(
+    memory: &Arc<Memory>,
+    sink: &impl ReplySink,
+    bytes: usize,
+) -> Result<Held, Denial> {
+    let hung_up = async {
+        while !sink.has_hung_up().await {
+            sleep(Hangups::CHECK_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        held = memory.reserve(Account::Replies, bytes) => held.map_err(|NoRoom| Denial::NoRoom),
+        () = hung_up => Err(Denial::HungUp),
+    }
+}

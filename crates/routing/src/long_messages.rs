@@ -1,0 +1,225 @@
+//! Long requests and responses travel in parts, so that short ones on the same stream pass them (decision 0051).
+//!
+//! Invariant: the parts of one message keep their order, and the message itself follows them without their bytes.
+
+use std::collections::{HashMap, VecDeque};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::{Bytes, BytesMut};
+use futures::Stream;
+use memory::{Account, CHUNK_BYTES, Held, Memory, NoRoom};
+use proto::forward::{ExecuteRequest, ExecuteResponse};
+use shard::{FREE_ROOM_BYTES, Replies};
+use tokio::sync::mpsc;
+
+/// After so many short messages, a part of a long one is next.
+const PASSING_MAX: usize = 256;
+
+/// A leader holds a request as it has arrived, decoded, and in the log's buffer.
+const COPIES: usize = 3;
+
+/// A message to send.
+pub(crate) enum Sent<M> {
+    Short(M),
+    Long(Box<dyn Iterator<Item = M> + Send>),
+}
+
+/// The messages of a channel in the order in which they are sent: short ones first, and long ones in turns.
+pub(crate) struct Interleaved<M> {
+    arriving: mpsc::Receiver<Sent<M>>,
+    /// Bounded by the requests in flight.
+    long: VecDeque<Box<dyn Iterator<Item = M> + Send>>,
+    passed: usize,
+}
+
+impl<M> Interleaved<M> {
+    pub(crate) fn channel(capacity: usize) -> (mpsc::Sender<Sent<M>>, Interleaved<M>) {
+        let (sender, arriving) = mpsc::channel(capacity);
+        (sender, Interleaved { arriving, long: VecDeque::new(), passed: 0 })
+    }
+
+    fn next_part(&mut self) -> Option<M> {
+        self.passed = 0;
+        loop {
+            let mut parts = self.long.pop_front()?;
+            if let Some(part) = parts.next() {
+                self.long.push_back(parts);
+                return Some(part);
+            }
+        }
+    }
+}
+
+impl<M> Stream for Interleaved<M> {
+    type Item = M;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<M>> {
+        if self.passed >= PASSING_MAX
+            && let Some(part) = self.next_part()
+        {
+            return Poll::Ready(Some(part));
+        }
+        loop {
+            match self.arriving.poll_recv(context) {
+                Poll::Ready(Some(Sent::Short(message))) => {
+                    self.passed += 1;
+                    return Poll::Ready(Some(message));
+                }
+                Poll::Ready(Some(Sent::Long(parts))) => self.long.push_back(parts),
+                Poll::Ready(None) => return Poll::Ready(self.next_part()),
+                Poll::Pending => {
+                    return self.next_part().map_or(Poll::Pending, |it| Poll::Ready(Some(it)));
+                }
+            }
+        }
+    }
+}
+
+fn chunks(mut bytes: Bytes) -> impl Iterator<Item = Bytes> {
+    std::iter::from_fn(move || {
+        (!bytes.is_empty()).then(|| bytes.split_to(bytes.len().min(CHUNK_BYTES)))
+    })
+}
+
+fn long_fields(request: &mut ExecuteRequest) -> [&mut Bytes; 3] {
+    [&mut request.writes, &mut request.reads, &mut request.step]
+}
+
+/// A request for a node that `takes_parts`, or does not.
+#[inline]
+pub(crate) fn request(
+    mut request: ExecuteRequest,
+    takes_parts: impl FnOnce() -> bool,
+) -> Sent<ExecuteRequest> {
+    let (id, bytes) =
+        (request.id, long_fields(&mut request).iter().map(|it| it.len()).sum::<usize>());
+    // The end of a wait must not pass its request.
+    if bytes <= CHUNK_BYTES || request.block_ms.is_some() || !takes_parts() {
+        return Sent::Short(request);
+    }
+    let fields = long_fields(&mut request).map(std::mem::take).into_iter().enumerate();
+    let parts = fields.flat_map(move |(field, all)| {
+        chunks(all).map(move |chunk| {
+            let mut part =
+                ExecuteRequest { id, whole_bytes: bytes as u64, ..ExecuteRequest::default() };
+            *long_fields(&mut part)[field] = chunk;
+            part
+        })
+    });
+    Sent::Long(Box::new(parts.chain([ExecuteRequest { has_parts: true, ..request }])))
+}
+
+/// A response with its replies. `held` lasts until they are sent.
+#[inline]
+pub(crate) fn response(
+    mut response: ExecuteResponse,
+    (replies, held): (Replies, Option<Held>),
+    takes_parts: bool,
+) -> Sent<ExecuteResponse> {
+    if replies.len() + response.answer.len() <= FREE_ROOM_BYTES || !takes_parts {
+        response.replies = replies.into_joined().freeze();
+        return Sent::Short(response);
+    }
+    let (id, wanted_bytes) = (response.id, response.answer.len() as u64);
+    let part = move || ExecuteResponse { id, is_part: true, ..ExecuteResponse::default() };
+    let answer = chunks(std::mem::take(&mut response.answer));
+    let answer = answer.map(move |answer| ExecuteResponse { answer, wanted_bytes, ..part() });
+    let replies = replies.into_parts().map(move |replies| ExecuteResponse { replies, ..part() });
+    let last = std::iter::once_with(move || {
+        drop(held);
+        response
+    });
+    Sent::Long(Box::new(answer.chain(replies).chain(last)))
+}
+
+/// The requests of one stream that have partly arrived, by id.
+#[derive(Default)]
+pub(crate) struct ArrivingRequests(HashMap<u64, Result<([BytesMut; 3], Held), NoRoom>>);
+
+impl ArrivingRequests {
+    /// Keeps a part. The stream cannot wait for memory: other requests follow, which release some.
+    pub(crate) fn add(&mut self, mut part: ExecuteRequest, memory: &Arc<Memory>) {
+        let whole_bytes = usize::try_from(part.whole_bytes).unwrap_or(usize::MAX);
+        let begin = || {
+            Ok((
+                Default::default(),
+                memory.reserve_now(Account::Requests, whole_bytes.saturating_mul(COPIES))?,
+            ))
+        };
+        let Ok((fields, _)) = self.0.entry(part.id).or_insert_with(begin) else { return };
+        let missing = whole_bytes.saturating_sub(fields.iter().map(BytesMut::len).sum());
+        for (field, bytes) in
+            fields.iter_mut().zip(long_fields(&mut part)).filter(|(_, it)| !it.is_empty())
+        {
+            field.reserve(missing);
+            field.extend_from_slice(bytes);
+        }
+    }
+
+    /// Gives a request the bytes of its parts, and returns their memory.
+    pub(crate) fn complete(&mut self, request: &mut ExecuteRequest) -> Result<Held, NoRoom> {
+        let (fields, held) = self.0.remove(&request.id).ok_or(NoRoom)??;
+        long_fields(request).into_iter().zip(fields).for_each(|(to, from)| *to = from.freeze());
+        Ok(held)
+    }
+}
+
+/// What has arrived of a response. Its request has reserved the memory.
+#[derive(Default)]
+pub(crate) struct ArrivingResponse {
+    pub(crate) replies: Replies,
+    pub(crate) answer: BytesMut,
+}
+
+impl ArrivingResponse {
+    pub(crate) fn add(&mut self, part: &ExecuteResponse, memory: &Arc<Memory>) {
+        self.replies.receive(&part.replies, memory);
+        let whole_bytes = (part.wanted_bytes as usize).min(shard::MESSAGE_BYTES_MAX);
+        self.answer.reserve(whole_bytes.saturating_sub(self.answer.len()));
+        self.answer.extend_from_slice(&part.answer);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt;
+
+    use super::*;
+
+    fn writes(id: u64, len: usize) -> ExecuteRequest {
+        let (writes, reads) = ((0..len).map(|at| (at % 251) as u8).collect(), Bytes::from("r"));
+        ExecuteRequest { id, writes, reads, ..ExecuteRequest::default() }
+    }
+
+    #[tokio::test]
+    async fn a_short_request_passes_long_ones_which_arrive_whole() {
+        let (sender, sent) = Interleaved::channel(4);
+        let all = [writes(1, 9 * CHUNK_BYTES), writes(2, 2 * CHUNK_BYTES), writes(3, 10)];
+        all.iter().for_each(|it| assert!(sender.try_send(request(it.clone(), || true)).is_ok()));
+        drop(sender);
+        let (memory, mut arriving, mut arrived) =
+            (Arc::default(), ArrivingRequests::default(), Vec::new());
+        for mut message in sent.collect::<Vec<_>>().await {
+            if message.whole_bytes > 0 {
+                arriving.add(message, &memory);
+                continue;
+            } else if std::mem::take(&mut message.has_parts) {
+                arriving.complete(&mut message).unwrap();
+            }
+            arrived.insert(0, message);
+        }
+        assert!(arrived == all);
+        assert_eq!(memory.held_bytes(Account::Requests), 0);
+    }
+
+    #[test]
+    fn a_request_without_memory_is_dropped_as_it_arrives() {
+        let (memory, mut arriving) = (Arc::<Memory>::default(), ArrivingRequests::default());
+        memory.set_limit(20 << 20);
+        let Sent::Long(parts) = request(writes(1, 10 << 20), || true) else { panic!("it is long") };
+        parts.filter(|part| !part.has_parts).for_each(|part| arriving.add(part, &memory));
+        assert!(arriving.complete(&mut writes(1, 0)).is_err());
+    }
+}

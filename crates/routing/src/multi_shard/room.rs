@@ -1,0 +1,81 @@
+//! The memory for the parts of a command that asks several shards, until its reply is encoded (decision 0051).
+
+use std::sync::Arc;
+
+use memory::{Account, Held, Lane, Memory, NoRoom};
+use resp::Reply;
+use shard::FREE_ROOM_BYTES;
+use tokio::sync::Mutex;
+
+use crate::execute::room::with_growth;
+
+/// The room for each part, if memory is ample. A shard has to compute a larger part twice.
+const FIRST_BYTES: usize = 1 << 20;
+
+/// A part is held as it has arrived, decoded, and in the chunks for its client.
+const COPIES: usize = 3;
+
+/// Parts of this size take a millisecond to decode or to join.
+pub(super) const QUICK_BYTES_MAX: usize = 128 << 10;
+
+/// The reply to such a command.
+pub struct Gathered {
+    /// It may take long to encode, and to drop.
+    pub reply: Reply<'static>,
+    /// About its size.
+    pub bytes: usize,
+    /// Its memory.
+    pub held: Option<Held>,
+}
+
+/// One reservation for all parts: if each had its own, commands would hold some and wait for each other.
+pub(super) struct SharedRoom {
+    memory: Arc<Memory>,
+    shards: usize,
+    /// With the room for each part.
+    reserved: Mutex<(Held, usize)>,
+}
+
+impl SharedRoom {
+    pub(super) fn new(memory: &Arc<Memory>, shards: usize) -> SharedRoom {
+        let reserved = match memory.reserve_if_ample(Account::Replies, FIRST_BYTES * shards) {
+            Some(held) => (held, FIRST_BYTES),
+            None => (memory.nothing(Account::Replies), FREE_ROOM_BYTES),
+        };
+        SharedRoom { memory: memory.clone(), shards: shards.max(1), reserved: Mutex::new(reserved) }
+    }
+
+    /// Waits until each part has room for at least so much, and returns that room.
+    pub(super) async fn for_part(&self, wanted_bytes: usize) -> Result<usize, NoRoom> {
+        let (held, room) = &mut *self.reserved.lock().await;
+        if wanted_bytes > *room {
+            let most = (self.memory.obtainable_bytes() / COPIES / self.shards).max(wanted_bytes);
+            let bytes = with_growth(wanted_bytes).min(most);
+            held.grow(bytes.saturating_mul(COPIES * self.shards)).await?;
+            *room = bytes;
+        }
+        Ok(*room)
+    }
+
+    /// Waits for twice the memory that the parts have had.
+    pub(super) async fn double(&self) -> Result<(), NoRoom> {
+        let (held, _) = &mut *self.reserved.lock().await;
+        held.grow(2 * held.bytes()).await
+    }
+
+    /// Runs work on parts of so many bytes, on another thread unless they are few.
+    pub(super) async fn work<T: Send + 'static>(
+        &self,
+        bytes: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        match bytes <= QUICK_BYTES_MAX {
+            true => work(),
+            false => self.memory.turn(Lane::for_bytes(bytes)).await.run(work).await,
+        }
+    }
+
+    pub(super) fn into_gathered(self, reply: Reply<'static>, bytes: usize) -> Gathered {
+        Gathered { reply, bytes, held: Some(self.reserved.into_inner().0) }
+    }
+}

@@ -1,0 +1,128 @@
+//! The room for a request's replies, and the pieces of a pipeline whose replies exceed it (decision 0051).
+//!
+//! A sender says how much it has reserved. Reads are answered as far as that goes. A request with writes cannot stop
+//! in the middle, so its reads are measured before it goes into the log.
+
+use keyspace::{Call, Keyspace, Run};
+
+use super::{OpKind, Outcome, Part, Request, Response};
+
+/// Every request has this room without a reservation. So small commands never wait for memory.
+pub const FREE_ROOM_BYTES: usize = 32 << 10;
+
+/// A pipeline with writes is divided only if its replies exceed this too, since each piece waits for a commit.
+const UNDIVIDED_BYTES_MAX: usize = 2 << 20;
+
+/// A later read may return a value of this size that the request itself has written.
+const WRITTEN_BYTES_MIN: usize = 8 << 10;
+
+impl Request {
+    /// How long its replies may be.
+    #[inline]
+    pub(crate) fn room_bytes(&self) -> usize {
+        if self.room == 0 { usize::MAX } else { self.room }
+    }
+
+    /// Before its entry: gives the response its outcome if the replies to the reads would exceed the room now.
+    #[inline]
+    pub(crate) fn exceeds_room(&self, keyspace: &Keyspace, response: &mut Response) -> bool {
+        let has_reads = self.reads.records() > 0 || self.has_transactions;
+        has_reads && self.room > 0 && self.scripts().is_none() && self.measure(keyspace, response)
+    }
+
+    fn measure(&self, keyspace: &Keyspace, response: &mut Response) -> bool {
+        let (mut bytes, mut written, mut fitting) = (0_usize, 0, 0);
+        let bytes_max = self.room.max(UNDIVIDED_BYTES_MAX);
+        for part in self.parts() {
+            let Part::Record { record, .. } = part else { continue };
+            let before = bytes;
+            record.each_command(&mut |db, args| match keyspace::lookup(args) {
+                Some(command) if matches!(command.run.attempt(), Run::Read(_)) => {
+                    let reply_bytes = keyspace.reply_bytes(&Call { command, args, db });
+                    bytes = bytes.saturating_add(reply_bytes.max(written));
+                }
+                _ => {
+                    let long =
+                        args.iter().map(|arg| arg.len()).filter(|len| *len >= WRITTEN_BYTES_MIN);
+                    written = long.fold(written, usize::max);
+                }
+            });
+            if bytes > bytes_max && self.may_divide && self.records() > 1 {
+                (response.outcome, response.wanted_bytes) =
+                    (Outcome::TooLong(fitting.max(1)), bytes - before);
+                return true;
+            }
+            fitting += 1;
+        }
+        if bytes > self.room {
+            (response.outcome, response.wanted_bytes) = (Outcome::Partial(0), bytes);
+        }
+        bytes > self.room
+    }
+
+    /// A pipeline with at most `count` of this one's records, from the one with the index `first` on. It has the known
+    /// replies that follow them.
+    pub fn piece(&self, first: usize, count: usize) -> Request {
+        let (mut piece, mut records) = (Request { may_divide: true, ..self.empty_piece() }, 0);
+        for part in self.parts() {
+            match part {
+                Part::Reply(reply) if first == 0 || records > first => {
+                    piece.literals.extend_from_slice(reply);
+                    piece.push(OpKind::Literal, reply.len() as u32, false);
+                }
+                Part::Reply(_) => {}
+                Part::Record { .. } if piece.records() >= count => break,
+                Part::Record { record, is_write, silent } => {
+                    if records >= first {
+                        piece.add_record(&record, is_write, silent);
+                    }
+                    records += 1;
+                }
+            }
+        }
+        piece
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keyspace::{Clock, NoObserver};
+    use resp::{Protocol, Reply};
+
+    use super::*;
+
+    #[test]
+    fn each_known_reply_is_in_one_piece() {
+        let mut request = Request::default();
+        for number in 0..3 {
+            request.literal(&Reply::Integer(number), Protocol::Resp2);
+            request.read(0, &[b"get", b"k"], false);
+        }
+        request.literal(&Reply::Integer(3), Protocol::Resp2);
+        let known = |first, count| request.piece(first, count).literals.escape_ascii().to_string();
+        assert_eq!(
+            [known(0, 1), known(1, 1), known(2, 5)],
+            [r":0\r\n:1\r\n", r":2\r\n", r":3\r\n"]
+        );
+    }
+
+    #[test]
+    fn long_replies_among_writes_are_found_before_the_log() {
+        let (keyspace, value) = (Keyspace::new(1), vec![b'x'; 900_000]);
+        let args: &[&[u8]] = &[b"set", b"long", &value];
+        let calls = [Call { command: keyspace::lookup(args).unwrap(), args, db: 0 }];
+        keyspace.write(&calls, Clock { now_ms: 1, seed: 1 }, &mut NoObserver, &mut |_| {});
+        let outcome = |write: &[&[u8]], key: &[u8], reads| {
+            let mut request =
+                Request { room: FREE_ROOM_BYTES, may_divide: true, ..Request::default() };
+            request.write(0, write, false);
+            (0..reads).for_each(|_| request.read(0, &[b"get", key], false));
+            let mut response = Response::default();
+            request.exceeds_room(&keyspace, &mut response).then_some(response.outcome)
+        };
+        assert_eq!(outcome(&[b"incr", b"n"], b"n", 100), None);
+        assert_eq!(outcome(&[b"incr", b"n"], b"long", 1), Some(Outcome::Partial(0)));
+        assert_eq!(outcome(&[b"incr", b"n"], b"long", 100), Some(Outcome::TooLong(3)));
+        assert_eq!(outcome(&[b"set", b"new", &value], b"new", 100), Some(Outcome::TooLong(3)));
+    }
+}

@@ -1,0 +1,59 @@
+//! A replica as a tenant of its process' memory: it tells the budget its size, and follows what that allows.
+
+use std::sync::{Arc, OnceLock};
+
+use keyspace::{IndexLimit, Keyspace};
+use memory::{Plan, Tenant};
+use raft::Group;
+use settings::Settings;
+
+use crate::witness::Witness;
+
+/// An index fails when it takes the data beyond `maxmemory` by this share and this much. Indexes grow after their
+/// writes, so a full shard is always a little beyond it.
+const INDEX_EXCESS_ONE_IN: usize = 16;
+const INDEX_EXCESS_BYTES_MIN: usize = 8 << 20;
+
+/// See the module's documentation.
+pub(crate) struct ReplicaMemory {
+    pub(crate) keyspace: Arc<Keyspace>,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) witness: Arc<Witness>,
+    /// Set when the data are loaded.
+    pub(crate) group: OnceLock<Group>,
+}
+
+impl Tenant for ReplicaMemory {
+    fn data_bytes(&self) -> usize {
+        self.keyspace.memory_bytes()
+    }
+
+    fn data_bytes_max(&self) -> usize {
+        usize::try_from(self.settings.maxmemory_bytes()).unwrap_or(usize::MAX)
+    }
+
+    fn follow(&self, plan: &Plan) {
+        self.keyspace.set_own_memory(plan.spare_bytes, plan.is_full());
+        self.keyspace.set_index_limit(self.index_limit(plan));
+        self.witness.set_reply_bytes_max(self.keyspace.draft_bytes_max());
+        self.group.get().inspect(|group| group.report_memory(plan.reported_bytes()));
+    }
+}
+
+impl ReplicaMemory {
+    fn index_limit(&self, plan: &Plan) -> IndexLimit {
+        let with_excess = |bytes: usize| {
+            bytes.saturating_add(bytes / INDEX_EXCESS_ONE_IN + INDEX_EXCESS_BYTES_MIN)
+        };
+        // An index that exists survives the moment in which writes begin to be refused.
+        let excess_bytes = (plan.usage.free_bytes / 4).min(INDEX_EXCESS_BYTES_MIN);
+        let of_machine = self.keyspace.data_bytes() + plan.growth_bytes + excess_bytes;
+        let of_setting = Some(self.data_bytes_max()).filter(|bytes| *bytes > 0).map(with_excess);
+        let evicts = self.settings.eviction().is_some_and(|it| self.keyspace.can_evict(it));
+        IndexLimit {
+            data_bytes: of_setting.map_or(of_machine, |bytes| bytes.min(of_machine)),
+            evicts: evicts && of_setting.is_some_and(|bytes| bytes <= of_machine),
+            cursors_bytes: plan.work_bytes.max(plan.clients_bytes_max),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Reads a client's input, as far as the memory budget has room for it (decision 0051).
+//!
+//! Input is counted after each read, with the copies that its execution will make. The next read waits until that is
+//! reserved, and so does the client. A request that can never fit is skipped as it arrives, and gets an error.
+
+use std::io;
+
+use bytes::{Buf, BytesMut};
+use memory::{Account, CHUNK_BYTES, NoRoom};
+use resp::Reply;
+use shard::{FREE_ROOM_BYTES, Hangups, copying};
+use tokio::time::sleep;
+
+use super::Connection;
+use super::buffers::{READ_BYTES, take_buffer};
+use super::stream::End;
+use crate::clients::Buffer;
+
+/// So much input is not counted. It is also the size of a read while memory is tight.
+const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
+
+/// A request is held as input or as a message, in its segment, and in the log's buffer.
+const COPIES: usize = 3;
+
+/// What the parser and the dispatcher need for each argument.
+const ARGUMENT_BYTES: usize = 32;
+
+impl Connection {
+    /// Appends what has arrived to the input. 0 bytes: the end of the stream. `WouldBlock`: nothing has.
+    pub(super) fn try_read(&mut self) -> io::Result<usize> {
+        let (len, memory) = (self.input.len(), &self.dispatch.node.host.memory);
+        let usual = if memory.is_tight() { UNCOUNTED_BYTES_MAX } else { READ_BYTES / 4 };
+        if self.input.capacity() == 0 && usual > UNCOUNTED_BYTES_MAX {
+            self.input = take_buffer();
+        }
+        if self.input.capacity() - len < usual {
+            // A length that a client has announced is believed only step by step.
+            let missing = self.parser.wanted(2 * len + READ_BYTES);
+            copying(len, || self.input.reserve(missing + usual));
+        }
+        self.stream.try_read_buf(&mut self.input)
+    }
+
+    /// Whether [`Connection::hold_input`] has anything to do.
+    #[inline]
+    pub(super) fn has_input_to_count(&self) -> bool {
+        self.input.len() + self.queued_bytes() > UNCOUNTED_BYTES_MAX || self.is_skipping
+    }
+
+    fn queued_bytes(&self) -> usize {
+        self.dispatch.session.multi.as_ref().map_or(0, |multi| multi.bytes)
+    }
+
+    fn needed_bytes(&self) -> usize {
+        COPIES * (self.input.len() + self.queued_bytes()) + ARGUMENT_BYTES * self.parser.args_read()
+    }
+
+    /// Reserves the input's memory after a read of so many bytes. `false`: there is nothing to process yet.
+    pub(super) async fn hold_input(&mut self, read_bytes: usize) -> Result<bool, End> {
+        let (needed, len) = (self.needed_bytes(), self.input.len());
+        self.note_input();
+        self.client().buffers.set_stalled_since(0);
+        let memory = &self.dispatch.node.host.memory;
+        let held = self.held.get_or_insert_with(|| memory.nothing(Account::Requests));
+        if needed <= COPIES * FREE_ROOM_BYTES {
+            held.resize(needed.max(held.bytes()));
+        } else if needed > held.bytes() && !self.is_skipping {
+            let has_left = async {
+                sleep(Hangups::LONG_WAIT).await;
+                self.stream.closed().await;
+            };
+            let grown = tokio::select! {
+                biased;
+                grown = held.grow(needed + CHUNK_BYTES.min(needed / 4)) => grown,
+                () = has_left => return Err(End::Closed),
+            };
+            if grown.is_err() {
+                self.refuse_input();
+            }
+        }
+        if len / CHUNK_BYTES != len.saturating_sub(read_bytes) / CHUNK_BYTES {
+            self.sink.0.chunks.next().await;
+        }
+        if self.is_skipping { self.skip_input() } else { Ok(true) }
+    }
+
+    /// Gives up the transaction that is being queued, and a large request that is arriving.
+    #[cold]
+    fn refuse_input(&mut self) {
+        self.is_skipping = self.parser.is_within_array();
+        if let Some(multi) = &mut self.dispatch.session.multi {
+            multi.refuse_for_memory();
+        }
+    }
+
+    /// Returns whether the request has ended.
+    #[cold]
+    fn skip_input(&mut self) -> Result<bool, End> {
+        let skipped = self.parser.skip(&self.input, &self.limits()).map_err(|_| End::Closed)?;
+        self.input.advance(skipped);
+        (self.input, self.is_skipping) =
+            (BytesMut::from(&self.input[..]), self.parser.is_within_array());
+        self.release_input();
+        if !self.is_skipping {
+            self.dispatch.refuse(Reply::error(NoRoom::TEXT));
+            self.dispatch.end_request();
+        }
+        Ok(!self.is_skipping)
+    }
+
+    /// Releases the memory of the requests that are answered.
+    pub(super) fn release_input(&mut self) {
+        let (needed, is_counted) = (self.needed_bytes(), self.has_input_to_count());
+        let Some(held) = &mut self.held else { return };
+        match is_counted {
+            true if needed + CHUNK_BYTES < held.bytes() => {
+                held.resize(needed);
+                // The rest would keep the whole buffer of a large request.
+                self.input = BytesMut::from(&self.input[..]);
+            }
+            true => {}
+            false if self.input.is_empty() => self.held = None,
+            false => (self.held, self.input) = (None, BytesMut::from(&self.input[..])),
+        }
+        self.note_input();
+        self.client().buffers.set_stalled_since(if is_counted { self.dispatch.now_ms } else { 0 });
+    }
+
+    fn note_input(&self) {
+        let (buffers, node) = (&self.client().buffers, &self.dispatch.node);
+        buffers.set(Buffer::Input, self.input.len());
+        buffers.set(Buffer::Queued, self.queued_bytes());
+        node.note_client_buffers();
+    }
+}
