@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [tests, sim, faults, upgrade, kube, fuzz, crates]
+        part: [tests, sim, faults, overload, upgrade, kube, fuzz, crates]
     uses: ./.github/workflows/ci.yaml
     with:
       command: cargo xtask long ${{ matrix.part }}

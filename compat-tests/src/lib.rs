@@ -5,6 +5,7 @@
 //! killed when the value that started it is dropped.
 
 pub mod balancer;
+pub mod cgroup;
 pub mod client;
 pub mod clients;
 pub mod cluster;
@@ -27,6 +28,7 @@ pub mod loopback;
 pub mod machines;
 pub mod minio;
 pub mod network;
+pub mod overload;
 pub mod ports;
 pub mod process;
 pub mod random;

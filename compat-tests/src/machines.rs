@@ -163,6 +163,11 @@ impl Machines {
         self.dir.path().join(format!("data-{host}"))
     }
 
+    /// The certificate of their authority.
+    pub fn authority(&self) -> PathBuf {
+        self.dir.path().join(format!("tls/{}/ca.crt", self.ip(0)))
+    }
+
     /// Its network.
     pub fn network(&self) -> &Network {
         &self.network

@@ -19,6 +19,8 @@ pub(crate) enum Part {
     Sim,
     /// Every kind of fault on real clusters.
     Faults,
+    /// Clients that try to take machines with a memory limit down.
+    Overload,
     /// An upgrade from the previous release and back, under load.
     Upgrade,
     /// The operator against a real API server.
@@ -51,6 +53,7 @@ pub(crate) fn run(parts: &[Part]) -> TaskResult {
                 steps.run("faults", || faults::run(&[]));
                 steps.run("gray faults", || faults::run(&["gray".into()]));
             }
+            Part::Overload => steps.run("overload", || faults::run(&["overload".into()])),
             Part::Upgrade => steps
                 .run("upgrade", || releases::upgrade(releases::PREVIOUS_RELEASE, UPGRADE_ROUNDS)),
             Part::Kube => steps.run("Kubernetes", || kube::run(&[])),

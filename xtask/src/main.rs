@@ -92,6 +92,7 @@ enum Task {
     Faults {
         /// Passed on: names of faults [default: all], `--rounds N`, `--seconds S`, `--shards N`, `--transactions`.
         /// With `gray` first: the faults under which a machine keeps running, but badly.
+        /// With `overload`: clients that try to take machines with a memory limit down.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },

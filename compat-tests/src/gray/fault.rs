@@ -6,8 +6,8 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::Testbed;
-use super::cpu_quota::CpuQuota;
 use super::threads::Threads;
+use crate::cgroup;
 use crate::machines::log_in;
 use crate::resp;
 
@@ -129,7 +129,7 @@ impl Fault {
                 body()
             }
             Fault::Throttled(percent) => {
-                let _quota = CpuQuota::impose(process.id(), percent);
+                let _quota = cgroup::Limit::cpu(process.id(), percent);
                 body()
             }
             Fault::Pauses => alternate(

@@ -2,7 +2,6 @@
 //!
 //! A lost write, a stale read or a missed message panics. A missed goal is reported with the figures.
 
-mod cpu_quota;
 mod fault;
 mod load;
 mod measurement;

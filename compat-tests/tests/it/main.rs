@@ -26,6 +26,7 @@ mod manual;
 mod moving;
 mod once;
 mod operation;
+mod overload;
 mod programs;
 mod protection;
 mod psync;

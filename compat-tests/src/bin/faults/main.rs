@@ -1,12 +1,14 @@
 //! `faults [FAULT]... [--rounds N] [--seconds S] [--shards N] [--transactions] [--megabytes N]`: injects faults into
 //! real clusters, for any number of rounds. `outage` compares the time until a new leader serves clients with
 //! etcd's. With `--transactions`, clients send transactions across shards while slots move.
-//! `faults gray` has the faults under which a machine keeps running.
+//! `faults gray` has the faults under which a machine keeps running, and `faults overload` the clients that try
+//! to take one down.
 //!
 //! Continues after a failure, so that one run covers all faults, and fails at the end.
 
 mod gray;
 mod outage;
+mod overload;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -26,6 +28,7 @@ const MEGABYTES: usize = 64;
 const SHARDS_ACROSS: usize = 3;
 const OUTAGE: &str = "outage";
 const GRAY: &str = "gray";
+const OVERLOAD: &str = "overload";
 
 #[derive(Clone)]
 struct Arguments {
@@ -38,8 +41,13 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    if std::env::args().nth(1).is_some_and(|first| first == GRAY) {
-        let ran = gray::run(std::env::args().skip(2)).inspect_err(|error| eprintln!("\n{error}"));
+    let ran = match std::env::args().nth(1).as_deref() {
+        Some(GRAY) => Some(gray::run(std::env::args().skip(2))),
+        Some(OVERLOAD) => Some(overload::run(std::env::args().skip(2))),
+        _ => None,
+    };
+    if let Some(ran) = ran {
+        let ran = ran.inspect_err(|error| eprintln!("\n{error}"));
         return if ran.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     let arguments = match read(std::env::args().skip(1)) {

@@ -1,0 +1,276 @@
+//! What clients do to the machines. Each case checks its own replies.
+
+use std::io::Write;
+use std::time::Duration;
+
+use super::load::{Load, MB, VALUES, words};
+use crate::machines::PASSWORD;
+use crate::{resp, wait};
+
+/// One kind of overload.
+pub struct Case {
+    /// Its name on the command line.
+    pub name: &'static str,
+    /// What happens at full size.
+    pub about: &'static str,
+    /// The memory that it may add to a machine, in MB.
+    pub(super) extra_mb_max: u64,
+    /// It needs the room below `maxmemory`, or most of the places for clients.
+    pub(super) is_exclusive: bool,
+    /// Writes wait for it, as they do in Redis.
+    pub holds_writes: bool,
+    pub(super) run: fn(&Load),
+}
+
+const fn case(name: &'static str, about: &'static str, run: fn(&Load)) -> Case {
+    Case { name, about, extra_mb_max: u64::MAX, is_exclusive: false, holds_writes: false, run }
+}
+
+const fn sharing(case: Case) -> Case {
+    Case { extra_mb_max: 64, ..case }
+}
+
+const fn exclusive(case: Case) -> Case {
+    Case { is_exclusive: true, ..case }
+}
+
+/// All cases.
+pub const CASES: [Case; 22] = [
+    sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
+    sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
+    sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
+    case(
+        "spread-pipelines",
+        "12 slow readers pipeline 200 GETs of 1 MB in all shards, among writes",
+        spread_pipelines,
+    ),
+    case("large-mgets", "40 slow readers MGET 12 MB from all shards", large_mgets),
+    case("long-lists", "60 slow readers LRANGE 10 MB", long_lists),
+    case("keys", "20 clients ask for KEYS * of 500,000", keys),
+    Case { holds_writes: true, ..case("large-scripts", "12 scripts return 20 MB", large_scripts) },
+    case("large-sets", "30 clients SET 10 MB", large_sets),
+    case("flood", "50 clients SET 100 KB 200 times", flood),
+    case("half-sent", "20 clients send half of a value of 50 MB", half_sent),
+    case("last-pages", "12 clients search for the last 10 of 20,000 documents", last_pages),
+    case("large-searches", "12 slow readers search for 80 MB", large_searches),
+    case("cursors", "a client opens 12 cursors over 80 MB", cursors),
+    case("slow-searches", "12 searches take about a second each", slow_searches),
+    case("left-searches", "24 clients send such a search and leave", left_searches),
+    case("multi-searches", "4 clients send it in MULTI", multi_searches),
+    Case { holds_writes: true, ..case("script-search", "a script sends it", script_search) },
+    case("subscribers", "1,000 subscribers do not read 100 MB", subscribers),
+    exclusive(case("blocked", "9,000 clients block", blocked)),
+    exclusive(case("handshakes", "9,000 TLS handshakes begin at one machine", handshakes)),
+    exclusive(case("large-index", "an index does not fit, until keys are deleted", large_index)),
+];
+
+fn slow_pipelines(load: &Load) {
+    load.clients(4, |client, _| {
+        let count = client.send_all(std::iter::repeat_n(["GET", "value:0"], load.scaled(1000)));
+        load.dawdle();
+        (0..count).for_each(|_| client.expect_string(load.value(0)));
+    });
+}
+
+fn readers(load: &Load, are_slow: bool) {
+    load.clients(40, |client, _| {
+        client.send(&["GET", "large"]);
+        are_slow.then(|| load.dawdle());
+        client.expect_string(load.large());
+    });
+}
+
+fn spread_pipelines(load: &Load) {
+    load.clients(12, |client, number| {
+        let (counter, rounds) = (format!("counter:{number}"), 0..load.scaled(200));
+        client.call(&["DEL", &counter]);
+        let round =
+            |n| [words(&format!("GET value:{}", n % VALUES)), words(&format!("INCR {counter}"))];
+        client.send_all(rounds.clone().flat_map(round));
+        load.dawdle();
+        for n in rounds {
+            client.expect_string(load.value(n));
+            client.expect_line(":", &(n + 1).to_string());
+        }
+    });
+}
+
+fn large_mgets(load: &Load) {
+    let keys: String = (0..VALUES).map(|n| format!(" value:{n}")).collect();
+    load.clients(load.scaled(40), |client, _| {
+        client.send(&words(&format!("MGET{keys}")));
+        load.dawdle();
+        client.expect_line("*", &VALUES.to_string());
+        (0..VALUES).for_each(|n| client.expect_string(load.value(n)));
+    });
+}
+
+fn long_lists(load: &Load) {
+    load.clients(60, |client, number| {
+        // No two replies are equal.
+        client.send(&words(&format!("LRANGE list {number} -1")));
+        load.dawdle();
+        assert_eq!(client.success().bytes, 100 * (load.elements() - number));
+    });
+}
+
+fn keys(load: &Load) {
+    load.clients(20, |client, _| {
+        client.call(&["SELECT", "1"]);
+        assert_eq!(client.call(&["KEYS", "*"]).strings, load.keys());
+    });
+}
+
+fn large_scripts(load: &Load) {
+    load.clients(12, |client, _| {
+        client.send(&["EVAL", "return redis.call('GET', KEYS[1])", "1", "large"]);
+        load.dawdle();
+        client.expect_string(load.large());
+    });
+}
+
+fn large_sets(load: &Load) {
+    let value = &load.bytes[..load.scaled(10 * MB)];
+    load.clients(30, |client, number| {
+        drop(client.call(&[b"SET", format!("set:{}", number % 7).as_bytes(), value]))
+    });
+    let mut client = load.ports.connect(0);
+    for key in (0..7).map(|n| format!("set:{n}")) {
+        client.send(&["GETDEL", &key]);
+        client.expect_string(value);
+    }
+}
+
+fn flood(load: &Load) {
+    load.clients(50, |client, number| {
+        let key = format!("flood:{number}");
+        (0..load.scaled(200)).for_each(|n| {
+            drop(client.call(&[b"SET", key.as_bytes(), &load.bytes[n..][..100_000]]))
+        });
+        client.send(&["GETDEL", &key]);
+        client.expect_string(&load.bytes[load.scaled(200) - 1..][..100_000]);
+    });
+}
+
+fn half_sent(load: &Load) {
+    let len = load.scaled(50 * MB);
+    load.clients(20, |client, _| {
+        let header = format!("*3\r\n$3\r\nSET\r\n$4\r\nhalf\r\n${len}\r\n");
+        client.set_patience(Duration::from_secs(1));
+        // The machine may stop reading.
+        let _ = client
+            .try_write(header.as_bytes())
+            .and_then(|()| client.try_write(&load.bytes[..len / 2]));
+        load.dawdle();
+    });
+}
+
+fn last_pages(load: &Load) {
+    let search =
+        words(&format!("FT.SEARCH documents * SORTBY n LIMIT {} 10", load.documents() - 10));
+    load.clients(12, |client, _| assert_eq!(client.call(&search).strings, 50));
+}
+
+fn large_searches(load: &Load) {
+    load.clients(12, |client, _| {
+        client.send(&words(&format!("FT.SEARCH documents * LIMIT 0 {}", load.documents())));
+        load.dawdle();
+        assert_eq!(client.success().strings, 5 * load.documents());
+    });
+}
+
+fn cursors(load: &Load) {
+    let (mut client, mut open) = (load.ports.connect(0), Vec::new());
+    for _ in 0..12 {
+        client.send(&words("FT.AGGREGATE documents * LOAD 1 @body WITHCURSOR COUNT 1"));
+        let reply = client.summary();
+        match reply.error {
+            None => open.push(reply.last_integer),
+            Some(error) => assert!(error.contains("cursors"), "{error}"),
+        }
+    }
+    open.iter().for_each(|id| drop(client.call(&words(&format!("FT.CURSOR DEL documents {id}")))));
+}
+
+fn slow_searches(load: &Load) {
+    load.clients(12, |client, _| drop(client.call(&load.slow_search())));
+}
+
+fn left_searches(load: &Load) {
+    load.clients(24, |client, _| {
+        client.send(&load.slow_search());
+        std::thread::sleep(Duration::from_millis(100));
+    });
+}
+
+fn multi_searches(load: &Load) {
+    load.clients(4, |client, number| {
+        let key = format!("multi:{number}");
+        client.send_all([&["MULTI"][..], &load.slow_search(), &["SET", &key, "1"], &["EXEC"]]);
+        (0..4).for_each(|_| drop(client.success()));
+    });
+}
+
+fn script_search(load: &Load) {
+    let script =
+        ["EVAL", "redis.call('SET', KEYS[1], 1) return redis.call(unpack(ARGV))", "1", "script"];
+    load.ports.connect(0).call(&[&script[..], &load.slow_search()].concat());
+}
+
+/// Clients without TLS that have sent a command.
+fn crowd(load: &Load, count: usize, command: &[&str]) -> Vec<std::net::TcpStream> {
+    let mut bytes = Vec::new();
+    [&["AUTH", PASSWORD][..], command].iter().for_each(|args| resp::request(args, &mut bytes));
+    let connect = |number| {
+        let mut socket = load.ports.socket(number);
+        socket.write_all(&bytes).expect("it is open");
+        socket
+    };
+    (0..load.scaled(count)).map(connect).collect()
+}
+
+fn subscribers(load: &Load) {
+    let (_crowd, mut publisher) =
+        (crowd(load, 1000, &["SUBSCRIBE", "news"]), load.ports.connect(0));
+    load.dawdle();
+    (0..load.scaled(1000)).for_each(|n| {
+        drop(publisher.call(&[b"PUBLISH", &b"news"[..], &load.bytes[n..][..100_000]]))
+    });
+}
+
+fn blocked(load: &Load) {
+    let _crowd = crowd(load, 9000, &["BLPOP", "nothing", "0"]);
+    load.dawdle();
+}
+
+fn handshakes(load: &Load) {
+    let mut hello = Vec::new();
+    load.ports.session(0).write_tls(&mut hello).expect("a vector takes all");
+    let mut sockets: Vec<_> = (0..load.scaled(9000)).map(|_| load.ports.socket(0)).collect();
+    sockets.iter_mut().for_each(|socket| socket.write_all(&hello).expect("it is open"));
+    sockets.iter().for_each(|socket| assert_eq!(socket.peek(&mut [0]).ok(), Some(1)));
+}
+
+fn large_index(load: &Load) {
+    const DIMENSIONS: usize = 1536;
+    let (mut client, count) = (load.ports.connect(0), load.scaled(45_000));
+    let vector = |n: usize| (n..n + DIMENSIONS).flat_map(|it| (it as f32).to_le_bytes()).collect();
+    let store = |n| [words(&format!("HSET e:{n} v")), vec![vector(n)]].concat();
+    load.clients(6, |client, first| client.call_all((first..count).step_by(6).map(store)));
+    let schema = format!("v VECTOR FLAT 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC L2");
+    client.call(&words(&format!("FT.CREATE vectors PREFIX 1 e: SCHEMA {schema}")));
+    let search = words("FT.SEARCH vectors * LIMIT 0 0");
+    client.send(&search);
+    let error = client.summary().error.expect("it does not fit");
+    assert!(error.starts_with("OOM "), "{error}");
+    let delete = |n| words(&format!("DEL e:{n}"));
+    client.call_all((count / 10..count).map(delete));
+    wait::until_true("the index to be built", Duration::from_secs(120), || {
+        client.send(&search);
+        let reply = client.summary();
+        assert!(reply.error.is_some() || reply.last_integer == (count / 10) as i64, "{reply:?}");
+        reply.error.is_none()
+    });
+    client.call(&words("FT.DROPINDEX vectors"));
+    client.call_all((0..count / 10).map(delete));
+}

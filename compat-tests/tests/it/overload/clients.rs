@@ -1,0 +1,81 @@
+//! The buffers of clients: what is shown of them, and who is closed.
+
+use std::time::Duration;
+
+use compat_tests::client::Client;
+use compat_tests::standalone::Standalone;
+use compat_tests::{http, resp, wait};
+
+use super::{MB, info};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// A field of CLIENT LIST; `None`: the client is closed.
+fn field(observer: &mut Client, id: i64, name: &str) -> Option<usize> {
+    let line = observer.call(&["CLIENT", "LIST", "ID", &id.to_string()]).text();
+    line.split_whitespace().find_map(|it| it.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
+}
+
+/// A client that has asked for the key `large` and does not read, with its id.
+fn slow_reader(node: &Standalone, no_evict: &str) -> (Client, i64) {
+    let mut client = node.client();
+    client.call(&["CLIENT", "NO-EVICT", no_evict]);
+    let id = client.call(&["CLIENT", "ID"]).integer();
+    client.send(b"GET large\r\n").expect("it is open");
+    (client, id)
+}
+
+#[test]
+fn the_buffers_of_clients_are_shown_until_they_have_left() {
+    let node = Standalone::start(&[]);
+    let (mut observer, mut queuing) = (node.client(), node.client());
+    observer.call(&["SET", "large", &"x".repeat(40 * MB)]);
+    let (reader, reader_id) = slow_reader(&node, "off");
+    let queuing_id = queuing.call(&["CLIENT", "ID"]).integer();
+    queuing.call(&["MULTI"]);
+    queuing.call(&["SET", "k", &"x".repeat(2 * MB)]);
+    let mut half = Vec::new();
+    resp::request(&["SET", "k", &"x".repeat(2 * MB)], &mut half);
+    queuing.send(&half[..MB]).unwrap();
+    for (id, name, least) in
+        [(reader_id, "omem", 20 * MB), (queuing_id, "multi-mem", 2 * MB), (queuing_id, "qbuf", MB)]
+    {
+        wait::until_true(name, LIMIT, || field(&mut observer, id, name) >= Some(least));
+    }
+    assert!(info(&mut observer, "mem_clients_normal") >= 23 * MB);
+    let held = || {
+        let page = http::get(node.port, "/metrics").unwrap();
+        let accounts = page.lines().filter(|line| line.starts_with("ringfort_memory_held_bytes"));
+        accounts
+            .map(|line| line.rsplit(' ').next().unwrap().parse().unwrap())
+            .collect::<Vec<usize>>()
+    };
+    assert!(held()[0] >= 3 * MB && held()[1] >= 40 * MB, "{:?}", held());
+    drop((reader, queuing));
+    wait::until_true("empty accounts", LIMIT, || held() == [0; 3]);
+}
+
+#[test]
+fn maxmemory_clients_closes_the_largest_client_that_may_be_evicted() {
+    let node = Standalone::start(&[]);
+    let mut observer = node.client();
+    observer.call(&["SET", "large", &"x".repeat(40 * MB)]);
+    let ((mut protected, _), (_evicted, id)) =
+        (slow_reader(&node, "on"), slow_reader(&node, "off"));
+    wait::until_true("both to stall", LIMIT, || {
+        info(&mut observer, "mem_clients_normal") > 50 * MB
+    });
+    assert_eq!(observer.call(&["CONFIG", "SET", "maxmemory-clients", "10mb"]).text(), "OK");
+    wait::until_true("its eviction", LIMIT, || field(&mut observer, id, "omem").is_none());
+    assert_eq!(protected.reply().unwrap().text().len(), 40 * MB);
+    assert_eq!(info(&mut observer, "evicted_clients"), 1);
+}
+
+#[test]
+fn a_client_may_send_a_long_pipeline_before_it_reads() {
+    let node = Standalone::start(&["memory-limit=400mb"]);
+    let (mut client, mut pipeline, text) = (node.client(), Vec::new(), "x".repeat(50_000));
+    (0..1_000).for_each(|_| resp::request(&["ECHO", &text], &mut pipeline));
+    client.send(&pipeline).unwrap();
+    (0..1_000).for_each(|_| assert!(client.reply().unwrap().text() == text));
+}

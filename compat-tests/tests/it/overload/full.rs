@@ -1,0 +1,99 @@
+//! A process with too little memory refuses what does not fit, and goes on.
+
+use std::time::Duration;
+
+use compat_tests::client::Client;
+use compat_tests::resp::Value;
+use compat_tests::standalone::{self, Standalone};
+use compat_tests::{cgroup, http, wait};
+
+use super::{MB, info};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+#[track_caller]
+fn expect_oom(reply: &Value) {
+    assert!(
+        matches!(reply, Value::Error(text) if text.starts_with("OOM ")),
+        "{:.100}",
+        reply.to_string()
+    );
+}
+
+/// Stores values until that is refused, and returns their number.
+fn fill(client: &mut Client) -> usize {
+    let value = "x".repeat(100_000);
+    let refused = (0..5_000)
+        .map(|n| (n, client.call(&["SET", &n.to_string(), &value])))
+        .find(|(_, it)| it.is_error());
+    let (count, error) = refused.expect("500 MB do not fit");
+    expect_oom(&error);
+    count
+}
+
+fn expect_full_until_keys_are_deleted(mut node: Standalone) {
+    let mut client = node.client();
+    let count = fill(&mut client);
+    assert!(count > 1_200, "only {count} values of 100 KB fit into 256 MB");
+    assert_eq!(client.call(&["STRLEN", "0"]).integer(), 100_000);
+    wait::until_true("a warning", LIMIT, || {
+        node.process.log().contains("has nearly used up its 256")
+    });
+    let (_, status) = standalone::admin(node.port, &["status"]);
+    assert!(status.contains("has nearly used up its 256"), "{status}");
+    (0..count / 2).for_each(|n| assert_eq!(client.call(&["DEL", &n.to_string()]).integer(), 1));
+    wait::until_true("room", LIMIT, || !client.call(&["SET", "again", "1"]).is_error());
+    node.process.expect_running();
+}
+
+#[test]
+fn without_maxmemory_a_full_process_refuses_growth() {
+    expect_full_until_keys_are_deleted(Standalone::start(&["memory-limit=256mb"]));
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn the_limit_of_its_cgroup_counts_without_a_setting() {
+    let node = Standalone::start(&[]);
+    let _limit = cgroup::Limit::memory(node.process.id(), 256 << 20);
+    wait::until_true("it to know its limit", LIMIT, || {
+        http::get(node.port, "/metrics")
+            .is_some_and(|page| page.contains("ringfort_memory_limit_bytes 268435456"))
+    });
+    expect_full_until_keys_are_deleted(node);
+}
+
+#[test]
+fn a_maxmemory_that_does_not_fit_is_warned_of() {
+    let node = Standalone::start(&["memory-limit=256mb", "maxmemory=1gb"]);
+    wait::until_true("a warning", LIMIT, || node.process.log().contains("lower maxmemory"));
+    let (_, status) = standalone::admin(node.port, &["status"]);
+    assert!(status.contains("lower maxmemory"), "{status}");
+}
+
+#[test]
+fn what_can_never_fit_is_refused_and_the_connection_goes_on() {
+    let node = Standalone::start(&["memory-limit=200mb"]);
+    let (mut client, value) = (node.client(), "x".repeat(MB));
+    expect_oom(&client.call(&["SET", "k", &value.repeat(150), "NX"]));
+    assert_eq!(client.call(&["SET", "k", &value]).text(), "OK");
+    expect_oom(&client.call(&[&["MGET"][..], &["k"; 400]].concat()));
+    client.call(&["MULTI"]);
+    (0..150).for_each(|n| drop(client.call(&["SET", &n.to_string(), &value])));
+    let aborted = client.call(&["EXEC"]).to_string();
+    assert!(aborted.contains("EXECABORT Transaction discarded because of: OOM"), "{aborted}");
+    assert_eq!(client.call(&["DBSIZE"]).integer(), 1);
+    assert!(node.process.peak_bytes() < 200 << 20, "{} MB", node.process.peak_bytes() >> 20);
+}
+
+#[test]
+fn emptied_databases_take_none_of_maxmemory() {
+    let node = Standalone::start(&["maxmemory=2mb"]);
+    let mut client = node.client();
+    for db in 0..16 {
+        client.call(&["SELECT", &db.to_string()]);
+        assert_eq!(client.call(&["SET", "k", "v"]).text(), "OK");
+        client.call(&["DEL", "k"]);
+    }
+    assert!(info(&mut client, "used_memory") < 10_000);
+}

@@ -1,0 +1,106 @@
+//! An index that does not fit, and searches that take long.
+
+use std::time::Duration;
+
+use compat_tests::client::Client;
+use compat_tests::random::Random;
+use compat_tests::resp::{self, Value};
+use compat_tests::standalone::Standalone;
+use compat_tests::wait;
+
+const LIMIT: Duration = Duration::from_secs(120);
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+#[test]
+fn an_index_that_does_not_fit_says_so_and_is_built_when_there_is_room() {
+    let mut node = Standalone::start(&["maxmemory=40mb"]);
+    let (mut client, vector) = (node.client(), "abcd".repeat(1536));
+    (0..5_000).for_each(|n| {
+        assert_eq!(client.call(&["HSET", &format!("e:{n}"), "v", &vector]).integer(), 1)
+    });
+    client.call(&words(
+        "FT.CREATE i PREFIX 1 e: SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 1536 DISTANCE_METRIC L2",
+    ));
+    let search = words("FT.SEARCH i * LIMIT 0 0");
+    for _ in 0..2 {
+        let refusal = client.call(&search);
+        assert!(matches!(&refusal, Value::Error(text) if text.starts_with("OOM ")), "{refusal}");
+        let described = client.call(&["FT.INFO", "i"]).to_string();
+        assert!(described.contains("OOM failure"), "{described}");
+        assert_eq!(client.call(&["SET", "other", "1"]).text(), "OK");
+        node.process.kill();
+        node.start_again();
+        node.wait_until_ready();
+        client = node.client();
+    }
+    client.call(&["CONFIG", "SET", "maxmemory", "100mb"]);
+    let found =
+        wait::until("the index", LIMIT, || Some(client.call(&search)).filter(|it| !it.is_error()));
+    assert_eq!(found.items()[0].integer(), 5_000);
+}
+
+/// Fills the index `i`, and returns a query for the word `wanted` that takes long.
+fn slow_query(client: &mut Client) -> String {
+    let mut random = Random::new(1);
+    let mut word = || (0..7).map(|_| char::from(b'a' + random.below(26) as u8)).collect::<String>();
+    client.call(&words("FT.CREATE i PREFIX 1 d: SCHEMA t TEXT NOSTEM"));
+    for n in 0..20 {
+        client.call(&[
+            "HSET",
+            &format!("d:{n}"),
+            "t",
+            &(0..2_000).map(|_| word() + " ").collect::<String>(),
+        ]);
+    }
+    (0..100).map(|_| format!("%%{}%%|", word())).collect::<String>() + "wanted"
+}
+
+#[test]
+fn a_slow_search_in_a_transaction_sees_its_moment_and_holds_no_write() {
+    let node = Standalone::start(&[]);
+    let (mut client, mut other) = (node.client(), node.client());
+    let query = slow_query(&mut client);
+    let search = ["FT.SEARCH", "i", &query, "LIMIT", "0", "0"];
+    let (before, mut pipeline) = (client.call(&search).items()[0].integer(), Vec::new());
+    let (add, delete) = (words("HSET d:own t wanted"), words("DEL d:own"));
+    for args in [&["MULTI"][..], &add, &search, &delete, &search, &["SET", "done", "1"], &["EXEC"]]
+    {
+        resp::request(args, &mut pipeline);
+    }
+    client.send(&pipeline).unwrap();
+    wait::until_true("the transaction", LIMIT, || other.call(&["EXISTS", "done"]).integer() == 1);
+    (0..3).for_each(|n| drop(other.call(&["HSET", &format!("d:later{n}"), "t", "wanted"])));
+    client.frames(6).unwrap();
+    let replies = client.reply().unwrap();
+    assert_eq!([1, 3].map(|at| replies.items()[at].items()[0].integer()), [before + 1, before]);
+    assert_eq!(client.call(&search).items()[0].integer(), before + 3);
+}
+
+#[test]
+fn searches_end_when_their_clients_have_left() {
+    let node = Standalone::start(&[]);
+    let mut client = node.client();
+    let query = slow_query(&mut client);
+    let (search, mut request) = (["FT.SEARCH", "i", &query, "LIMIT", "0", "0"], Vec::new());
+    let cost = |client: &mut Client, since: f64| {
+        assert!(!client.call(&search).is_error());
+        node.process.cpu_seconds() - since
+    };
+    cost(&mut client, 0.0);
+    let one = cost(&mut client, node.process.cpu_seconds());
+    resp::request(&search, &mut request);
+    let (since, count) = (node.process.cpu_seconds(), 200);
+    let mut leaving: Vec<Client> = (0..count).map(|_| node.client()).collect();
+    leaving.iter_mut().for_each(|it| it.send(&request).unwrap());
+    drop(leaving);
+    // It waits behind those that are left. They may run for a second, on every core.
+    let (all, cores) =
+        (cost(&mut client, since), std::thread::available_parallelism().unwrap().get());
+    assert!(
+        all < 2.0 * cores as f64 + f64::from(count / 4) * one,
+        "{all:.1} s for all, and {one:.2} s for one"
+    );
+}
