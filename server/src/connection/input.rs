@@ -13,8 +13,9 @@ use tokio::time::sleep;
 
 use super::Connection;
 use super::buffers::{READ_BYTES, take_buffer};
-use super::stream::End;
+use super::stream::{End, stalled_since};
 use crate::clients::Buffer;
+use crate::dispatch::Dispatch;
 
 /// So much input is not counted. It is also the size of a read while memory is tight.
 const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
@@ -33,7 +34,9 @@ impl Connection {
         if self.input.capacity() == 0 && usual > UNCOUNTED_BYTES_MAX {
             self.input = take_buffer();
         }
-        if self.input.capacity() - len < usual {
+        // The rest of a long value may just fit.
+        let least = if len > FREE_ROOM_BYTES { self.parser.wanted(usual).max(1) } else { usual };
+        if self.input.capacity() - len < least {
             // A length that a client has announced is believed only step by step.
             let missing = self.parser.wanted(2 * len + READ_BYTES);
             copying(len, || self.input.reserve(missing + usual));
@@ -123,7 +126,12 @@ impl Connection {
             false => (self.held, self.input) = (None, BytesMut::from(&self.input[..])),
         }
         self.note_input();
-        self.client().buffers.set_stalled_since(if is_counted { self.dispatch.now_ms } else { 0 });
+        let Dispatch { node, session, now_ms, .. } = &self.dispatch;
+        session.client.buffers.set_stalled_since(if is_counted {
+            stalled_since(node, session, *now_ms)
+        } else {
+            0
+        });
     }
 
     fn note_input(&self) {

@@ -160,7 +160,7 @@ impl ClientStream {
         let buffers = &session.client.buffers;
         let _held = node.host.memory.charge(Account::Replies, out.uncharged_bytes());
         buffers.set(Buffer::Output, out.len());
-        buffers.set_stalled_since(base::unix_ms());
+        buffers.set_stalled_since(stalled_since(node, session, base::unix_ms()));
         let writable = self.writable(node, session).await;
         buffers.set(Buffer::Output, 0);
         buffers.set(Buffer::Ahead, 0);
@@ -268,6 +268,12 @@ impl ClientStream {
     pub fn close(&mut self) {
         self.socket.close();
     }
+}
+
+/// Since when a client counts as stalled that begins to be now. One that has not logged in gets no time: strangers must
+/// not make others wait for memory.
+pub(super) fn stalled_since(node: &Node, session: &Session, now_ms: u64) -> u64 {
+    if session.authenticated || node.acl.users().default.is_open() { now_ms } else { 1 }
 }
 
 /// Input that has arrived, in pieces: a single buffer would be copied as it grows, and keep what was taken from it.

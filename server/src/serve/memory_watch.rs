@@ -23,7 +23,7 @@ const STALLED_MS_MIN: u64 = 30_000;
 const STALLED_WHEN_SHORT_MS_MIN: u64 = 1_000;
 
 /// Closing a client with less would not help.
-const STALLED_BYTES_MIN: usize = 128 << 10;
+const STALLED_BYTES_MIN: usize = 4 << 10;
 
 /// The longest read ends within this time.
 const RELEASE_MAX: Duration = Duration::from_secs(20);

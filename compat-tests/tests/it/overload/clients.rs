@@ -72,6 +72,22 @@ fn maxmemory_clients_closes_the_largest_client_that_may_be_evicted() {
 }
 
 #[test]
+fn strangers_cannot_keep_the_memory_that_a_user_needs() {
+    let node = Standalone::start(&["memory-limit=200mb", "requirepass=secret"]);
+    let (mut user, mut request) = (node.client(), Vec::new());
+    user.call(&["AUTH", "secret"]);
+    resp::request(&vec!["x".repeat(16_000); 10], &mut request);
+    let stall = |_| {
+        let mut stranger = node.client();
+        stranger.send(&request[..60_000]).unwrap();
+        stranger
+    };
+    let _strangers: Vec<Client> = (0..700).map(stall).collect();
+    wait::until_true("an eviction", LIMIT, || info(&mut user, "evicted_clients") > 0);
+    assert_eq!(user.call(&["SET", "k", &"x".repeat(MB)]).text(), "OK");
+}
+
+#[test]
 fn a_client_may_send_a_long_pipeline_before_it_reads() {
     let node = Standalone::start(&["memory-limit=400mb"]);
     let (mut client, mut pipeline, text) = (node.client(), Vec::new(), "x".repeat(50_000));
