@@ -33,6 +33,7 @@
 //! | keys of any slots | `any_slots` (decision 0031); blocking commands wait in `across::blocking` |
 //! | late pops | `execute::put_back` undoes them; with slow commits, `execute::pop` and `slow_pops` pass them on |
 //! | SCAN, DBSIZE, SCRIPT LOAD, FT.SEARCH; INFO | `multi_shard` asks all shards, without a transaction; `key_counts` |
+//! | memory | each `room` reserves it for replies; `long_messages` travel in parts (decision 0051) |
 //! | numbered databases | `databases` keeps their number in line with the nodes' settings (decision 0025) |
 //! | upgrades | `upgrade` raises the feature level once all nodes understand it |
 

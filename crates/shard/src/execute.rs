@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use transaction::{IN_DOUBT_AFTER, Mode, Scope};
 
 use crate::across::{Flaw, each_key};
+use crate::large_writes::WriteWindow;
 use crate::propose::MOVED_BYTES_MIN;
 use crate::reading::ReadResult;
 use crate::receipts::Expectation;
@@ -30,7 +31,6 @@ use crate::shard::Shard;
 use crate::slots::SlotState;
 use crate::watch::{ExecWatch, WatchFlag, WatchedKey};
 use crate::witness;
-use crate::write_window::WriteWindow;
 
 /// How often a script waits for the keys that it has met so far. After that it waits for the whole shard.
 const KEY_CLAIMS_MAX: usize = 3;
@@ -254,16 +254,18 @@ impl Shard {
         debug_assert!(!segment.response.outcome.may_have_run(), "a write is proposed once");
         let mut _place = None;
         if WriteWindow::concerns(&segment.request) {
-            _place = Some(Box::pin(self.window.clone().enter(&segment.request)).await);
             if segment.request.writes.bytes() > self.follower_entry_bytes_max() {
                 segment.response.outcome = Outcome::NoMemory;
                 return segment;
             }
+            _place = Box::pin(self.admit_large(sink, &mut segment)).await;
         }
         let (return_to, finished) = sink.promise();
         segment.return_to = Some(return_to);
         sink.submit(self, segment);
-        finished.await.unwrap_or_else(lost_segment)
+        let mut segment = finished.await.unwrap_or_else(lost_segment);
+        segment.staged = None;
+        segment
     }
 
     /// A follower holds an entry as it has arrived, and again in its data.

@@ -53,7 +53,8 @@
 //! | several entries in flight | `propose::pipeline` spaces them by the distance of the quorum (decision 0039) |
 //! | whether a quorum answers | `propose::quorum`; `request::hangups` has disconnected clients (decision 0020) |
 //! | expiry and eviction | `upkeep::expiry` and `eviction`, through the log; `apply::pacing` keeps the memory |
-//! | memory | `request::room` limits replies, `write_window` large writes; `upkeep::memory` follows the budget (decision 0051) |
+//! | memory | `request::room` limits replies, and `upkeep::memory` follows the budget (decision 0051) |
+//! | large values | `large_writes` lets small writes pass them |
 //! | search | `upkeep::indexes` keeps the indexes current, and their graphs on disk (decision 0049) |
 //! | the time | `clock` (decision 0034) |
 //! | an entry that stops every replica | `apply::skipping` (decision 0035) |
@@ -91,6 +92,7 @@ mod eviction;
 mod execute;
 mod interpreter;
 mod key_counts;
+mod large_writes;
 mod locked;
 mod long_commands;
 mod mirror;
@@ -111,7 +113,6 @@ mod unreadable;
 mod upkeep;
 mod watch;
 mod witness;
-mod write_window;
 
 // The replica.
 pub use self::clock::uptime_ms;
@@ -125,6 +126,9 @@ pub use self::upkeep::clock_check::ClockCheck;
 pub use self::execute::{
     LocalAnswer, LocalRead, ReplySink, RequestReplySink, TaskReplySink, lost_segment,
 };
+pub use self::large_writes::WriteWindow;
+#[cfg(feature = "sim")]
+pub use self::large_writes::stage_small_writes;
 pub use self::receipts::{Expectation, Verdict};
 pub use self::request::{
     Admission, BlockedNote, Blocking, DEFAULT_USER, Ending, Hangups, Inbox, MESSAGE_BYTES_MAX,
@@ -136,7 +140,6 @@ pub use self::watch::{
     ExecWatch, Home, Placement, Shadow, Watch, WatchEpoch, WatchFlag, WatchVerdict, WatchedKey,
 };
 pub use self::witness::UNRELEASED_BYTES_MAX;
-pub use self::write_window::WriteWindow;
 
 // Transactions across shards.
 pub use self::across::{Flaw, StepKind, each_key};

@@ -15,6 +15,7 @@ use transaction::BatchId;
 use crate::across::Across;
 use crate::apply::ShardMachine;
 use crate::interpreter::calls;
+use crate::large_writes::without_parts;
 use crate::slots::{SlotState, Slots};
 use crate::unreadable::of_entry;
 
@@ -23,7 +24,7 @@ pub fn time_of(payload: &Bytes) -> Option<u64> {
     if Step::is_step(payload) {
         return Step::time_ms(payload);
     }
-    EntryReader::new(payload).ok().map(|entry| entry.clock().now_ms)
+    EntryReader::new(without_parts(payload)).ok().map(|entry| entry.clock().now_ms)
 }
 
 /// A shard's data on the way to a moment.

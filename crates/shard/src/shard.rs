@@ -18,6 +18,7 @@ use crate::client_events::{ClientNotifier, TrackingProgress};
 use crate::clock::{shard_ms, uptime_ms};
 use crate::consistency::Consistency;
 use crate::eviction::shortage;
+use crate::large_writes::{LargeWrites, Stage};
 use crate::moving::{MoveProgress, MoveTracker};
 use crate::propose::Batcher;
 use crate::psync::{PsyncFeed, PsyncPosition};
@@ -29,7 +30,6 @@ use crate::slots::{SlotGate, Slots};
 use crate::upkeep::memory::ReplicaMemory;
 use crate::watch::Watches;
 use crate::witness::Witness;
-use crate::write_window::WriteWindow;
 
 /// This node's replica of one shard.
 pub struct Shard {
@@ -41,7 +41,8 @@ pub struct Shard {
     pub(crate) memory: Arc<Memory>,
     /// The budget counts the data for as long as this lives.
     pub(crate) _tenant: Arc<ReplicaMemory>,
-    pub(crate) window: WriteWindow,
+    pub(crate) large_writes: LargeWrites,
+    pub(crate) stage: Arc<Stage>,
     pub(crate) batcher: Arc<Batcher>,
     pub(crate) receipts: Arc<Receipts>,
     pub(crate) scripts: Arc<OnceLock<Scripts>>,

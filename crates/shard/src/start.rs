@@ -19,6 +19,7 @@ use tonic::service::Routes;
 use crate::apply::{ShardMachine, SkippingMachine};
 use crate::client_events::{ClientNotifier, TrackingProgress};
 use crate::consistency::{self, ComparedReplica, ConsistencyService};
+use crate::large_writes::{self, LargeWrites};
 use crate::long_commands::hand_over_during_long_work;
 use crate::moving::{self, MigrateService, MigrationHost, MigrationShard};
 use crate::reading::Reader;
@@ -28,7 +29,6 @@ use crate::shard::Shard;
 use crate::slots::Slots;
 use crate::upkeep::memory::ReplicaMemory;
 use crate::upkeep::{clock_check, expiry, free, indexes};
-use crate::write_window::WriteWindow;
 
 /// What a replica is started with.
 pub struct ShardOptions {
@@ -128,7 +128,8 @@ impl Shard {
             metrics,
             memory,
             _tenant: tenant,
-            window: WriteWindow::default(),
+            large_writes: LargeWrites::default(),
+            stage: machine.stage.clone(),
             batcher: machine.batcher.clone(),
             receipts: machine.receipts.clone(),
             scripts: machine.scripts.clone(),
@@ -180,10 +181,11 @@ impl Shard {
         Ok(())
     }
 
-    /// Starts expiry and the check of the clocks.
+    /// Starts expiry, the check of the clocks, and the removal of unused parts.
     pub fn start_upkeep(self: &Arc<Shard>, tasks: &Supervisor) {
         tasks.spawn(expiry::run(self.clone()));
         tasks.spawn(clock_check::run(self.clone()));
+        tasks.spawn(large_writes::clear_leftovers(self.clone()));
     }
 
     /// Makes a standalone node's replica one that others can join.

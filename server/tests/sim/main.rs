@@ -90,6 +90,8 @@ const OPERATIONS_MIN: u64 = 10;
 const READERS: usize = 2;
 /// One of this many clusters begins at the feature level of an older version.
 const UPGRADE_EVERY: u64 = 5;
+/// One of this many takes small writes for large ones, and stages them in parts.
+const STAGING_EVERY: u64 = 7;
 
 /// The options of a run.
 #[derive(Clone, Debug)]
@@ -151,12 +153,20 @@ fn now_ms() -> u64 {
 /// Runs one seed on this thread. It must be a new thread: its random generators are seeded at their first use.
 fn simulate(options: &RunOptions, dir: &std::path::Path) -> Report {
     os::begin(options.seed);
-    if let Some(Planted::Across(flaw) | Planted::Messages(flaw) | Planted::Search(flaw)) =
-        options.planted
+    if let Some(
+        Planted::Across(flaw)
+        | Planted::Messages(flaw)
+        | Planted::Search(flaw)
+        | Planted::Staging(flaw),
+    ) = options.planted
     {
         flaw.plant();
     } else if let Some(Planted::Liveness(flaw)) = options.planted {
         flaw.plant();
+    }
+    let is_staged = |planted| matches!(planted, Planted::Staging(_));
+    if options.planted.map_or(options.seed % STAGING_EVERY == 2, is_staged) {
+        shard::stage_small_writes();
     }
     trace::begin(options.is_traced, || {
         (NOW_US.load(Ordering::Relaxed), format!("at {}", os::host() + 1))

@@ -2,7 +2,8 @@
 //! and the simulation has to find it.
 //!
 //! They are in the simulated settings, disks, clocks and clients, so that the server's own code does not
-//! change. Only those of transactions across shards, messages, searches and liveness are in the server, as a `Flaw`.
+//! change. Only those of transactions across shards, messages, searches, staging and liveness are in the server,
+//! as a `Flaw`.
 
 use shard::Flaw;
 
@@ -55,13 +56,15 @@ pub enum Planted {
     Messages(Flaw),
     /// A mistake in searches across shards.
     Search(Flaw),
+    /// A mistake in the staging of large writes.
+    Staging(Flaw),
     /// A mistake in the handling of sick peers, which the liveness mode has to find.
     Liveness(raft::Flaw),
 }
 
 /// All planted bugs: the name for `--planted`, the bug, and parts of the violations that count as finding it.
 /// Other violations do not, such as that too little was tested.
-pub const ALL: [(&str, Planted, &[&str]); 37] = [
+pub const ALL: [(&str, Planted, &[&str]); 38] = [
     ("answer-before-fsync", Planted::AnswerBeforeFsync, LOST_ENTRIES),
     ("data-not-synced", Planted::DataNotSynced, LOST_ENTRIES),
     ("names-not-synced", Planted::NamesNotSynced, LOST_ENTRIES),
@@ -99,6 +102,7 @@ pub const ALL: [(&str, Planted, &[&str]); 37] = [
     ("subscribed-early", Planted::Messages(Flaw::SubscribedEarly), &["is missing on an open"]),
     ("search-past-prepared", Planted::Search(Flaw::SearchPastPrepared), &["searches: "]),
     ("search-leaves-slots", Planted::Search(Flaw::SearchLeavesSlots), &["searches: "]),
+    ("stage-not-saved", Planted::Staging(Flaw::StageNotSaved), LOST_ENTRIES),
     (
         "link-not-bypassed",
         Planted::Liveness(raft::Flaw::LinkNotBypassed),

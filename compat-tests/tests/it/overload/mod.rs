@@ -3,6 +3,7 @@
 mod clients;
 mod full;
 mod long_replies;
+mod machines;
 mod searches;
 
 use compat_tests::client::Client;

@@ -329,8 +329,7 @@ impl EntryWriter {
 
     /// Gives a writer back the records that another one took, from the payload that it built.
     pub fn restore(&mut self, payload: &[u8]) {
-        let trailer = (payload[1] & (FLAG_GROWTH_MAX | FLAG_FOLLOWS)).count_ones() as usize * 8;
-        self.buffer = payload[..payload.len() - trailer].to_vec();
+        self.buffer = payload[..records_end(payload)].to_vec();
     }
 
     /// The records, without a header.
@@ -408,6 +407,11 @@ impl EntryWriter {
         }
         &mut self.buffer
     }
+}
+
+/// Where the records end in a payload that this process has finished.
+pub fn records_end(payload: &[u8]) -> usize {
+    payload.len() - (payload[1] & (FLAG_GROWTH_MAX | FLAG_FOLLOWS)).count_ones() as usize * 8
 }
 
 fn put_command(buffer: &mut Vec<u8>, db: u8, args: &[&[u8]]) {

@@ -1,5 +1,5 @@
-//! Mistakes that a simulation can plant in transactions across shards, the delivery of messages and searches, to show
-//! that it finds them. Without the feature `sim`, which only tests turn on, none can be planted.
+//! Mistakes that a simulation can plant in transactions across shards, messages, searches and staging, to show that it
+//! finds them. Without the feature `sim`, which only tests turn on, none can be planted.
 
 /// A mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +30,8 @@ pub enum Flaw {
     SearchPastPrepared,
     /// A search does not ask again for slots that have moved.
     SearchLeavesSlots,
+    /// A checkpoint lacks the parts of a large write.
+    StageNotSaved,
 }
 
 #[cfg(feature = "sim")]

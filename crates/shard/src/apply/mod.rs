@@ -31,6 +31,7 @@ use crate::across::{Across, LEDGER_UNIT, Queued, Stored};
 use crate::blocked::{Blocked, Listed};
 use crate::client_events::{AppliedEntry, ClientNotifier, NoClients, TrackingProgress};
 use crate::consistency::Consistency;
+use crate::large_writes::{PART_BYTE, PinnedStage, STAGE_UNIT, Shortened, Stage};
 use crate::propose::{Batcher, InFlight, Parts, Quorum};
 use crate::psync::PsyncFeed;
 use crate::receipts::Receipts;
@@ -65,6 +66,8 @@ pub(crate) struct ShardMachine {
     pub scripts: Arc<OnceLock<Scripts>>,
     /// Transactions across shards.
     pub across: Arc<Across>,
+    /// The parts of a large write.
+    pub stage: Arc<Stage>,
     /// The watched keys.
     pub watches: Arc<Watches>,
     /// The blocked clients.
@@ -91,11 +94,19 @@ impl Machine for ShardMachine {
     fn apply(&self, entry: Committed<'_>) -> Result<(), Unreadable> {
         self.consistency.before_entry(entry.index);
         self.tracking.begin(entry.index);
-        let is_step = Step::is_step(entry.payload);
+        let (is_step, mut bytes) = (Step::is_step(entry.payload), entry.payload.len());
         if is_step {
             self.apply_step(&entry)?;
         } else if let [INHERITANCE_BYTE, replies @ ..] = &entry.payload[..] {
             self.witness.restore_unit(replies)?;
+        } else if entry.payload[0] == PART_BYTE {
+            self.stage.add(entry.payload)?;
+            self.tracking.end(entry.index);
+            // Its bytes are paced with their write.
+            return Ok(());
+        } else if let Some(shortened) = Shortened::of(entry.payload)? {
+            bytes += self.stage.bytes();
+            self.apply_shortened(&entry, &shortened)?;
         } else {
             self.apply_commands(&entry)?;
         }
@@ -103,7 +114,7 @@ impl Machine for ShardMachine {
         self.keyspace.relieve_indexes();
         let later_steps = || self.slots.awaited_steps().saturating_sub(is_step.into());
         let in_flight = || self.batcher.flights.count() + later_steps();
-        self.pacing.after_entry(&self.keyspace, entry.payload.len(), in_flight);
+        self.pacing.after_entry(&self.keyspace, bytes, in_flight);
         Ok(())
     }
 
@@ -114,12 +125,13 @@ impl Machine for ShardMachine {
             !self.slots.is_standalone() && self.keyspace.level() >= level::TRANSACTIONS;
         let ledger = has_ledger
             .then(|| self.across.look(|state| state.participant.ledger.records()).encode_to_vec());
-        let has_replies = !self.slots.is_standalone() && self.keyspace.level() >= level::HEALTH;
+        let has_level_5 = !self.slots.is_standalone() && self.keyspace.level() >= level::HEALTH;
         Box::new(PinnedShard {
             keyspace: self.keyspace.pin(since),
             slots: self.slots.pin(),
             ledger,
-            replies: has_replies.then(|| self.witness.pin()),
+            replies: has_level_5.then(|| self.witness.pin()),
+            stage: has_level_5.then(|| self.stage.pin()),
         })
     }
 
@@ -132,6 +144,7 @@ impl Machine for ShardMachine {
         self.witness.missed_through(u64::MAX);
         let _replacing = self.psync.begin_replacing();
         self.keyspace.clear();
+        self.stage.clear();
         self.across.change(|state| state.participant.clear());
         self.metrics.stats.units_loaded.store(0, Ordering::Relaxed);
         self.metrics.stats.units.store(units.size_hint().0 as u64, Ordering::Relaxed);
@@ -150,6 +163,10 @@ impl Machine for ShardMachine {
                 self.witness.restore_unit(&bytes.join()?)?;
                 continue;
             }
+            if unit == STAGE_UNIT {
+                self.stage.restore_unit(bytes)?;
+                continue;
+            }
             if unit >= SLOTS_UNIT {
                 let databases = self.keyspace.databases();
                 self.slots.restore_unit(&mut restoring, unit, bytes, databases)?;
@@ -162,7 +179,7 @@ impl Machine for ShardMachine {
     }
 
     fn bytes(&self) -> u64 {
-        (self.keyspace.stored_bytes() + self.slots.staging_bytes()) as u64
+        (self.keyspace.stored_bytes() + self.slots.staging_bytes() + self.stage.bytes()) as u64
     }
 
     fn set_followers_memory(&self, spare_bytes: Option<u64>) {
@@ -203,8 +220,10 @@ impl ShardMachine {
         let (keyspace, slots) = (Arc::new(Keyspace::new(databases)), Arc::new(slots));
         let blocked = Arc::new(Blocked::new(metrics.clone()));
         let (across, scripts) = (Arc::<Across>::default(), Arc::<OnceLock<Scripts>>::default());
+        let stage = Arc::<Stage>::default();
         let batcher = Batcher::new(Parts {
             boot,
+            stage: stage.clone(),
             keyspace: keyspace.clone(),
             slots: slots.clone(),
             blocked: blocked.clone(),
@@ -218,6 +237,7 @@ impl ShardMachine {
             pacing: Pacing::new(settings, memory.clone()),
             memory,
             across,
+            stage,
             batcher: Arc::new(batcher),
             receipts: Arc::new(Receipts::new(boot)),
             scripts,
@@ -232,6 +252,19 @@ impl ShardMachine {
             psync: Arc::default(),
             metrics,
         }
+    }
+
+    /// Runs an entry with the staged records. Without them, it is skipped like one of another term.
+    fn apply_shortened(
+        &self,
+        entry: &Committed<'_>,
+        shortened: &Shortened<'_>,
+    ) -> Result<(), Unreadable> {
+        if let Some(payload) = &self.stage.complete(shortened) {
+            return self.apply_commands(&Committed { payload, ..*entry });
+        }
+        self.batcher.flights.skipped(EntryReader::new(shortened.rest).map_err(of_entry)?.origin());
+        Ok(())
     }
 
     /// Runs the commands of an entry.
@@ -459,6 +492,7 @@ struct PinnedShard {
     slots: PinnedSlots,
     ledger: Option<Vec<u8>>,
     replies: Option<PinnedReplies>,
+    stage: Option<PinnedStage>,
 }
 
 impl Pinned for PinnedShard {
@@ -473,6 +507,7 @@ impl Pinned for PinnedShard {
             Some(LEDGER_UNIT)
         })
         .or_else(|| Some(self.replies.take()?.write_unit(write)))
+        .or_else(|| Some(self.stage.take()?.write_unit(write)))
     }
 }
 

@@ -24,6 +24,8 @@ use raft::{Committed, Level, Machine, NodeRecord, Pinned, Unreadable};
 
 use base::unix_ms;
 
+use crate::large_writes::without_parts;
+
 const APPLYING: &str = "applying";
 
 /// A client may send its command again, so several entries may have to be skipped before the next checkpoint.
@@ -170,7 +172,7 @@ fn read_numbers(path: &Path) -> io::Result<Vec<u64>> {
 
 /// Reads an entry, if it has commands.
 fn commands(payload: &Bytes) -> Option<EntryReader<'_>> {
-    EntryReader::new(payload).ok().filter(|_| !Step::is_step(payload))
+    EntryReader::new(without_parts(payload)).ok().filter(|_| !Step::is_step(payload))
 }
 
 /// The first distinct names of an entry's commands. Arguments may be secret.

@@ -7,7 +7,7 @@ use keyspace::Clock;
 use keyspace::Published;
 use keyspace::entry::{
     Effects, EntriesInFlight, EntryWriter, Execution, Origin, ReceiptWriter, ScriptReplies,
-    Trailer, Witnessed,
+    Trailer, Witnessed, records_end,
 };
 use keyspace::slot::slot_of;
 use raft::ProposeError;
@@ -71,11 +71,28 @@ impl Contents {
         Contents { plain, ..Contents::default() }
     }
 
+    /// Only one segment can have the stage.
+    fn staged(&self) -> Option<StagedRecords> {
+        let at = self.plain.iter().position(|segment| segment.staged.is_some())?;
+        let mut sizes = self.plain[at..].iter().map(|segment| segment.request.writes.bytes());
+        let (id, bytes) = (self.plain[at].staged.as_ref()?.id, sizes.next()?);
+        Some(StagedRecords { id, bytes, later_bytes: sizes.sum() })
+    }
+
     /// Their records, in the order of the entry.
     fn writes(&self) -> impl Iterator<Item = &EntryWriter> {
         let effects = Some(&self.effects).filter(|_| !self.drafted.is_empty());
         effects.into_iter().chain(self.plain.iter().map(|segment| &segment.request.writes))
     }
+}
+
+/// The place of staged records in their entry.
+#[derive(Clone, Copy)]
+struct StagedRecords {
+    id: u64,
+    bytes: usize,
+    /// Of the records after them.
+    later_bytes: usize,
 }
 
 /// Makes the entries of a proposer, and knows those in flight.
@@ -146,7 +163,7 @@ impl Closer {
         }
         let receipts =
             Table::of(&listed, before.records(), &contents, parts.keyspace.is_disk_full());
-        let mut writer = EntryWriter::default();
+        let (mut writer, staged) = (EntryWriter::default(), contents.staged());
         let has_prefix = before.records() + records.queued.len() > 0 || receipts.term.is_some();
         let moves = !has_prefix && bytes >= MOVED_BYTES_MIN;
         let moves_segment = match (&contents.drafted[..], &mut contents.plain[..]) {
@@ -171,7 +188,13 @@ impl Closer {
         let in_flight = InFlight::new(contents, (evictions, listed), records.queued, moved_into);
         self.batcher.flights.add(number, in_flight);
         self.evicting.extend((excess_bytes > 0).then_some((number, excess_bytes)));
-        Some(payload)
+        Some(staged.and_then(|staged| self.shorten(&payload, staged)).unwrap_or(payload))
+    }
+
+    /// An entry without the records that the log has already.
+    fn shorten(&self, payload: &[u8], staged: StagedRecords) -> Option<Bytes> {
+        let end = records_end(payload) - staged.later_bytes;
+        self.batcher.parts.stage.shorten(staged.id, payload, end - staged.bytes..end)
     }
 
     fn evictor(&self, now_ms: u64, seed: u64) -> Evictor<'_> {

@@ -59,6 +59,7 @@ use self::proposer::Proposer;
 pub(crate) use self::quorum::Quorum;
 use crate::across::Across;
 use crate::blocked::Blocked;
+use crate::large_writes::Stage;
 use crate::request::{Receipt, Segment};
 use crate::scripts::Scripts;
 use crate::slots::Slots;
@@ -79,6 +80,7 @@ pub(crate) struct Parts {
     pub slots: Arc<Slots>,
     pub blocked: Arc<Blocked>,
     pub across: Arc<Across>,
+    pub stage: Arc<Stage>,
     pub settings: Arc<Settings>,
     pub metrics: Arc<Metrics>,
     pub quorum: Arc<Quorum>,

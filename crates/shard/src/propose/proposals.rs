@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Batcher;
 use super::queue::Queue;
+use crate::large_writes::without_parts;
 use crate::request::Deliveries;
 
 /// Interval of the check whether a proposal may still get an answer.
@@ -70,7 +71,7 @@ impl Proposals {
         self.open.push(Proposal {
             number,
             segments,
-            fence: EntryReader::new(&payload).ok().and_then(|entry| entry.fence()),
+            fence: EntryReader::new(without_parts(&payload)).ok().and_then(|entry| entry.fence()),
             stage: Stage::Submitting,
             check_at: Instant::now() + CHECK_INTERVAL,
             without_leadership: Duration::ZERO,

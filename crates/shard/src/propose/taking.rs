@@ -116,7 +116,7 @@ impl Taking<'_> {
             segment.response.outcome = obstacle;
             return true;
         }
-        if self.exceeds_disk(&segment.request) {
+        if segment.staged.is_none() && self.exceeds_disk(&segment.request) {
             segment.refuse(Outcome::Done, &Shortage::Disk.reply(), &self.parts.metrics.errors);
             return true;
         }

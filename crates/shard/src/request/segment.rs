@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::{Deliveries, Ending, OpKind, Outcome, Request, Response, SegmentReceiver};
 use crate::across::Claim;
+use crate::large_writes::Staged;
 
 /// A connection has one, and uses its buffers again and again. So it has at most one request in flight.
 #[derive(Default)]
@@ -25,6 +26,8 @@ pub struct Segment {
     pub(crate) claim: Option<Box<Claim>>,
     /// What its scripts have found locked, beyond the keys that they declare.
     pub(crate) met: Option<Box<Reach>>,
+    /// Its records have gone into the log ahead of it.
+    pub(crate) staged: Option<Box<Staged>>,
     /// Its last run on a draft had effects.
     pub(crate) has_effects: bool,
 }

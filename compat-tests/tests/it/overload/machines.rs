@@ -1,0 +1,55 @@
+//! Large writes and the advice on memory, on three machines.
+
+use compat_tests::gray::Testbed;
+use compat_tests::machines::{LIMIT, Machines, log_in};
+use compat_tests::wait;
+
+use super::MB;
+
+const HOSTS: usize = 3;
+const VALUE_BYTES: usize = 8 * MB;
+
+/// Each of its parts differs from the others.
+fn value(number: usize) -> String {
+    (0..VALUE_BYTES / 16).map(|at| format!("{number:08}{at:08}")).collect()
+}
+
+#[test]
+fn large_values_reach_the_log_in_parts_and_survive_checkpoints_between_those() {
+    let mut testbed = Testbed::new(Machines::create(HOSTS, HOSTS), HOSTS);
+    testbed.form_with(1, "--single-redis --set checkpoint-entries=10");
+    let leader = testbed.leader_of(0);
+    let (absent, applied) = ((leader + 1) % HOSTS, "ringfort_raft_applied_index");
+    testbed.machines.kill(absent);
+    let (mut client, before) =
+        (testbed.machines.client(leader), testbed.metric(leader, applied)[&0]);
+    for number in 0..4 {
+        assert_eq!(client.call(&["SET", &number.to_string(), &value(number)]).text(), "OK");
+    }
+    wait::until_true("an entry for each 256 KiB", LIMIT, || {
+        testbed.metric(leader, applied)[&0] >= before + 4 * 32
+    });
+    testbed.machines.kill_all();
+    (0..HOSTS).for_each(|host| testbed.machines.start(host));
+    testbed.wait_until_ready();
+    for host in 0..HOSTS {
+        testbed.transfer_leader(0, host);
+        for number in 0..4 {
+            let stored = wait::until("the value", LIMIT, || {
+                let reply =
+                    log_in(testbed.machines.port(host))?.try_call(&["GET", &number.to_string()]);
+                reply.ok().filter(|reply| !reply.is_error())
+            });
+            assert!(stored.text() == value(number), "value {number} differs at machine {host}");
+        }
+    }
+}
+
+#[test]
+fn init_warns_of_a_maxmemory_that_does_not_fit_the_machines() {
+    let mut machines = Machines::create(HOSTS, HOSTS).with_variable("RINGFORT_MEMORY_LIMIT", "1gb");
+    (0..HOSTS).for_each(|host| machines.start(host));
+    let output =
+        machines.admin(0, "init --shards 3 --set maxmemory=500mb --password-file password");
+    assert_eq!(output.matches("lower maxmemory").count(), HOSTS, "{output}");
+}
