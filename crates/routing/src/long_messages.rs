@@ -5,14 +5,16 @@
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
 use futures::Stream;
+use futures::future::BoxFuture;
 use memory::{Account, CHUNK_BYTES, Held, Memory, NoRoom};
 use proto::forward::{ExecuteRequest, ExecuteResponse};
 use shard::{FREE_ROOM_BYTES, Replies};
 use tokio::sync::mpsc;
+use tokio::task::yield_now;
 
 /// After so many short messages, a part of a long one is next.
 const PASSING_MAX: usize = 256;
@@ -32,12 +34,14 @@ pub(crate) struct Interleaved<M> {
     /// Bounded by the requests in flight.
     long: VecDeque<Box<dyn Iterator<Item = M> + Send>>,
     passed: usize,
+    /// After a part, the thread looks at its sockets. Between two nodes of one process, nothing else would make it.
+    pause: Option<BoxFuture<'static, ()>>,
 }
 
 impl<M> Interleaved<M> {
     pub(crate) fn channel(capacity: usize) -> (mpsc::Sender<Sent<M>>, Interleaved<M>) {
         let (sender, arriving) = mpsc::channel(capacity);
-        (sender, Interleaved { arriving, long: VecDeque::new(), passed: 0 })
+        (sender, Interleaved { arriving, long: VecDeque::new(), passed: 0, pause: None })
     }
 
     fn next_part(&mut self) -> Option<M> {
@@ -46,6 +50,7 @@ impl<M> Interleaved<M> {
             let mut parts = self.long.pop_front()?;
             if let Some(part) = parts.next() {
                 self.long.push_back(parts);
+                self.pause = Some(Box::pin(yield_now()));
                 return Some(part);
             }
         }
@@ -70,6 +75,10 @@ impl<M> Stream for Interleaved<M> {
                 Poll::Ready(Some(Sent::Long(parts))) => self.long.push_back(parts),
                 Poll::Ready(None) => return Poll::Ready(self.next_part()),
                 Poll::Pending => {
+                    if let Some(pause) = &mut self.pause {
+                        ready!(pause.as_mut().poll(context));
+                        self.pause = None;
+                    }
                     return self.next_part().map_or(Poll::Pending, |it| Poll::Ready(Some(it)));
                 }
             }

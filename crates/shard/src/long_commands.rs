@@ -1,6 +1,7 @@
 //! Work that may take long, and must not occupy Raft's thread meanwhile (`base::long_work`).
 
-use base::long_work::run;
+use base::long_work::{is_raft_thread, run};
+use parking_lot::Mutex;
 
 /// To copy a longer value takes up to a quarter of a second.
 const LARGE_BYTES: usize = 1 << 20;
@@ -9,6 +10,17 @@ const LARGE_BYTES: usize = 1 << 20;
 #[inline]
 pub fn copying<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     if bytes >= LARGE_BYTES { run(work) } else { work() }
+}
+
+/// The same for a request that only its own client waits for. These take turns: with a thread for each, those that serve
+/// small commands would get next to no processor time. `work` must not wait for anything.
+#[inline]
+pub(crate) fn copying_in_turn<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
+    static TURN: Mutex<()> = Mutex::new(());
+    copying(bytes, || {
+        let _turn = (bytes >= LARGE_BYTES && is_raft_thread()).then(|| TURN.lock());
+        work()
+    })
 }
 
 /// Lets a keyspace's long work leave the thread's other tasks to another one.

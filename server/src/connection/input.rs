@@ -23,6 +23,9 @@ const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
 /// A request is held as input or as a message, in its segment, and in the log's buffer.
 const COPIES: usize = 3;
 
+/// The buffer of a long request grows by this factor, so that little of it is copied. Only what is filled is resident.
+const GROWTH: usize = 8;
+
 /// What the parser and the dispatcher need for each argument.
 const ARGUMENT_BYTES: usize = 32;
 
@@ -38,7 +41,7 @@ impl Connection {
         let least = if len > FREE_ROOM_BYTES { self.parser.wanted(usual).max(1) } else { usual };
         if self.input.capacity() - len < least {
             // A length that a client has announced is believed only step by step.
-            let missing = self.parser.wanted(2 * len + READ_BYTES);
+            let missing = self.parser.wanted(GROWTH * len + READ_BYTES);
             copying(len, || self.input.reserve(missing + usual));
         }
         self.stream.try_read_buf(&mut self.input)

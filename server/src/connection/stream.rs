@@ -31,6 +31,9 @@ const BUFFERED_WHILE_BLOCKED_BYTES: usize = 64 * 1024;
 /// Buffer space for one read of such input.
 const READ_BYTES: usize = 16 * 1024;
 
+/// Longer output waits for a turn: a thousand subscribers may all have as much.
+const PROMPT_BYTES_MAX: usize = 32 * 1024;
+
 /// The pieces of one write.
 const PIECES_MAX: usize = 16;
 
@@ -131,9 +134,9 @@ impl ClientStream {
         // It needs another turn when no more than this is left.
         let (all, mut turn_end) = (out.len() as u64, out.len());
         while !out.is_empty() || self.socket.has_unsent_bytes() {
-            if out.len() <= turn_end && out.len() > 2 * OUTPUT_HIGH_BYTES {
+            if out.len() <= turn_end && out.len() > PROMPT_BYTES_MAX {
                 Box::pin(self.turns.next()).await;
-                turn_end = out.len() - OUTPUT_HIGH_BYTES;
+                turn_end = out.len().saturating_sub(OUTPUT_HIGH_BYTES);
             }
             let written = match out.is_in_one_buffer() {
                 true => self.socket.try_write(out.start()),

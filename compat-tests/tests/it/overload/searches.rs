@@ -14,17 +14,40 @@ fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-#[test]
-fn an_index_that_does_not_fit_says_so_and_is_built_when_there_is_room() {
-    let mut node = Standalone::start(&["maxmemory=40mb"]);
-    let (mut client, vector) = (node.client(), "abcd".repeat(1536));
-    (0..5_000).for_each(|n| {
+/// Stores vectors, and creates the index `i`. Each takes about 7 KB in its key, and as much in the index.
+fn index_vectors(client: &mut Client, count: usize) {
+    let vector = "abcd".repeat(1536);
+    (0..count).for_each(|n| {
         assert_eq!(client.call(&["HSET", &format!("e:{n}"), "v", &vector]).integer(), 1)
     });
     client.call(&words(
         "FT.CREATE i PREFIX 1 e: SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 1536 DISTANCE_METRIC L2",
     ));
-    let search = words("FT.SEARCH i * LIMIT 0 0");
+}
+
+#[test]
+fn a_failed_index_does_not_return_at_the_cost_of_writes() {
+    let node = Standalone::start(&["maxmemory=80mb"]);
+    let (mut client, search) = (node.client(), words("FT.SEARCH i * LIMIT 0 0"));
+    index_vectors(&mut client, 8_000);
+    assert!(client.call(&search).is_error());
+    let delete = |client: &mut Client, numbers: std::ops::Range<usize>| {
+        client
+            .call(&words(&format!("DEL{}", numbers.map(|n| format!(" e:{n}")).collect::<String>())))
+    };
+    // Keys and index would now be a little beyond `maxmemory`.
+    delete(&mut client, 6_000..8_000);
+    assert!(client.call(&search).is_error());
+    assert_eq!(client.call(&["SET", "other", "1"]).text(), "OK");
+    delete(&mut client, 4_000..6_000);
+    assert_eq!(client.call(&search).items()[0].integer(), 4_000);
+}
+
+#[test]
+fn an_index_that_does_not_fit_says_so_and_is_built_when_there_is_room() {
+    let mut node = Standalone::start(&["maxmemory=40mb"]);
+    let (mut client, search) = (node.client(), words("FT.SEARCH i * LIMIT 0 0"));
+    index_vectors(&mut client, 5_000);
     for _ in 0..2 {
         let refusal = client.call(&search);
         assert!(matches!(&refusal, Value::Error(text) if text.starts_with("OOM ")), "{refusal}");

@@ -75,6 +75,8 @@ pub(super) struct Built {
     pub(super) progress: u64,
     /// If it did not fit: the room that it had, and the size of the keys then.
     failure: Option<(usize, usize)>,
+    /// It follows one that did not fit, and has not been whole yet.
+    is_retry: bool,
 }
 
 /// Keys with their values; `None`: deleted.
@@ -93,7 +95,15 @@ impl Built {
         if scans {
             unscanned.insert_range(0, SLOTS - 1);
         }
-        Built { index, unscanned, next_hash: 0, doubtful: Vec::new(), progress: 0, failure: None }
+        Built {
+            index,
+            unscanned,
+            next_hash: 0,
+            doubtful: Vec::new(),
+            progress: 0,
+            failure: None,
+            is_retry: false,
+        }
     }
 
     /// The slots that it lacks, and at least 1 while any work on slots is left.
@@ -267,7 +277,8 @@ impl LiveIndex {
     fn step(&self, keyspace: &Keyspace, built: &mut Built, mut weight_left: usize) {
         let (limit, bytes_before, mut renewed_bytes) = (keyspace.indexes.limit(), self.bytes(), 0);
         if may_fit_now(keyspace, built) {
-            *built = Built::new(Index::new(self.definition.clone()), true);
+            *built =
+                Built { is_retry: true, ..Built::new(Index::new(self.definition.clone()), true) };
         }
         let awaits_eviction = limit.evicts && keyspace.data_bytes() > limit.data_bytes;
         loop {
@@ -297,7 +308,9 @@ impl LiveIndex {
         self.publish(built);
         keyspace.indexes.count_bytes();
         keyspace.indexes.outdated_bytes.fetch_sub(renewed_bytes, Ordering::Release);
-        let excess = keyspace.data_bytes().saturating_sub(limit.data_bytes);
+        let bytes_max = if built.is_retry { limit.rebuilt_bytes } else { limit.data_bytes };
+        built.is_retry &= !built.is_whole();
+        let excess = keyspace.data_bytes().saturating_sub(bytes_max);
         if excess > 0 && !limit.evicts && self.bytes() > bytes_before {
             let failure = Some((self.bytes().saturating_sub(excess), keyspace.stored_bytes()));
             *built =
@@ -404,7 +417,7 @@ fn unpinned(built: &mut Arc<Built>, wait_max: Duration) -> Option<&mut Built> {
 /// Whether an index has failed, and much has changed since.
 fn may_fit_now(keyspace: &Keyspace, built: &Built) -> bool {
     built.failure.is_some_and(|(had_bytes, stored_bytes)| {
-        let room = keyspace.indexes.limit().data_bytes.saturating_sub(keyspace.data_bytes());
+        let room = keyspace.indexes.limit().rebuilt_bytes.saturating_sub(keyspace.data_bytes());
         room > had_bytes + had_bytes / CHANGE_ONE_IN + STEP_WEIGHT
             || keyspace.stored_bytes() < stored_bytes - stored_bytes / CHANGE_ONE_IN
     })

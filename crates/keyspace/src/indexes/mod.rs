@@ -63,6 +63,8 @@ pub(crate) struct Indexes {
 pub struct IndexLimit {
     /// An index fails if it makes the data and all indexes larger than this.
     pub data_bytes: usize,
+    /// The same for one that has failed before. It is less, so that the index leaves room for writes when it returns.
+    pub rebuilt_bytes: usize,
     /// Keys are evicted at that size, so an index waits instead.
     pub evicts: bool,
     /// The rows of all cursors.
@@ -71,7 +73,12 @@ pub struct IndexLimit {
 
 impl Default for IndexLimit {
     fn default() -> IndexLimit {
-        IndexLimit { data_bytes: usize::MAX, evicts: false, cursors_bytes: usize::MAX }
+        IndexLimit {
+            data_bytes: usize::MAX,
+            rebuilt_bytes: usize::MAX,
+            evicts: false,
+            cursors_bytes: usize::MAX,
+        }
     }
 }
 

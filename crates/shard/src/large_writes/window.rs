@@ -12,9 +12,7 @@ use crate::request::Request;
 const WINDOW_BYTES_MAX: usize = 4 << 20;
 
 /// Enough to keep a disk and a short link busy; to store it takes some tens of milliseconds.
-static WINDOW_BYTES_MIN: std::sync::LazyLock<usize> = std::sync::LazyLock::new(|| {
-    std::env::var("RF_WINDOW").map_or(1 << 20, |it| it.parse().unwrap())
-});
+const WINDOW_BYTES_MIN: usize = 1 << 20;
 
 /// The window grows by this much for each millisecond of a round trip.
 const BYTES_PER_MS: usize = 256 << 10;
@@ -53,7 +51,7 @@ impl WriteWindow {
         round_trip: Duration,
     ) -> OwnedSemaphorePermit {
         let on_the_wire = BYTES_PER_MS.saturating_mul(round_trip.as_millis() as usize);
-        let width = on_the_wire.clamp(*WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
+        let width = on_the_wire.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
         self.take(bytes.saturating_mul(WINDOW_BYTES_MAX) / width).await
     }
 }

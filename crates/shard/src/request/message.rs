@@ -15,7 +15,7 @@ use super::{
     Blocking, Kind, Op, OpKind, Outcome, Receipt, Replies, Request, RunAs, ScriptUser, Seen,
     Segment, Ticket, UnknownCause, UserName, each_command, report,
 };
-use crate::long_commands::copying;
+use crate::long_commands::copying_in_turn;
 use crate::watch::{ExecWatch, WatchFlag};
 use std::sync::Arc;
 
@@ -44,8 +44,10 @@ impl Segment {
         ExecuteRequest {
             ops: encode_ops(&request.ops),
             resp: resp_version(request.protocol),
-            writes: copying(request.writes.bytes(), || request.writes.raw().to_vec().into()),
-            reads: copying(request.reads.bytes(), || request.reads.raw().to_vec().into()),
+            writes: copying_in_turn(request.writes.bytes(), || {
+                request.writes.raw().to_vec().into()
+            }),
+            reads: copying_in_turn(request.reads.bytes(), || request.reads.raw().to_vec().into()),
             literals: request.literals.to_vec().into(),
             room_bytes: request.room as u64,
             may_divide: request.may_divide && request.room > 0,
@@ -212,7 +214,7 @@ pub(crate) fn decode_request(
     (ticket, watch): (Option<Arc<Ticket>>, Option<Arc<WatchFlag>>),
 ) -> Result<Box<Segment>, &'static str> {
     let ops = decode_ops(&message.ops).ok_or("malformed operations")?;
-    let records = |raw: &[u8]| copying(raw.len(), || decode_records(raw));
+    let records = |raw: &[u8]| copying_in_turn(raw.len(), || decode_records(raw));
     let (writes, reads) = (records(&message.writes)?, records(&message.reads)?);
     let total = |kind| ops.iter().filter(|op| op.kind == kind).map(|op| op.count as usize).sum();
     let totals: [usize; 3] = [OpKind::Write, OpKind::Read, OpKind::Literal].map(total);

@@ -39,7 +39,7 @@ pub use self::room::FREE_ROOM_BYTES;
 pub use self::segment::Segment;
 pub use self::ticket::{BlockedNote, Blocking, Ending, Ticket};
 pub use self::user::{DEFAULT_USER, ScriptUser, UserName};
-use crate::long_commands::copying;
+use crate::long_commands::copying_in_turn;
 use crate::watch::{ExecWatch, Watch};
 
 /// Capacity that each buffer keeps for its next use: enough for a usual pipeline. Every connection
@@ -181,13 +181,13 @@ pub enum Part<'a> {
 impl Request {
     /// Adds a read.
     pub fn read(&mut self, db: u8, args: Args<'_>, silent: bool) {
-        copying(args.iter().map(|arg| arg.len()).sum(), || self.reads.command(db, args));
+        copying_in_turn(args.iter().map(|arg| arg.len()).sum(), || self.reads.command(db, args));
         self.push(OpKind::Read, 1, silent);
     }
 
     /// Adds a write.
     pub fn write(&mut self, db: u8, args: Args<'_>, silent: bool) {
-        copying(args.iter().map(|arg| arg.len()).sum(), || self.writes.command(db, args));
+        copying_in_turn(args.iter().map(|arg| arg.len()).sum(), || self.writes.command(db, args));
         self.push(OpKind::Write, 1, silent);
     }
 

@@ -47,11 +47,15 @@ impl ReplicaMemory {
         };
         // An index that exists survives the moment in which writes begin to be refused.
         let excess_bytes = (plan.usage.free_bytes / 4).min(INDEX_EXCESS_BYTES_MIN);
-        let of_machine = self.keyspace.data_bytes() + plan.growth_bytes + excess_bytes;
-        let of_setting = Some(self.data_bytes_max()).filter(|bytes| *bytes > 0).map(with_excess);
+        let (fitting, maxmemory) = (
+            self.keyspace.data_bytes() + plan.growth_bytes,
+            Some(self.data_bytes_max()).filter(|bytes| *bytes > 0),
+        );
+        let (of_machine, of_setting) = (fitting + excess_bytes, maxmemory.map(with_excess));
         let evicts = self.settings.eviction().is_some_and(|it| self.keyspace.can_evict(it));
         IndexLimit {
             data_bytes: of_setting.map_or(of_machine, |bytes| bytes.min(of_machine)),
+            rebuilt_bytes: maxmemory.map_or(fitting, |bytes| bytes.min(fitting)),
             evicts: evicts && of_setting.is_some_and(|bytes| bytes <= of_machine),
             cursors_bytes: plan.work_bytes.max(plan.clients_bytes_max),
         }
