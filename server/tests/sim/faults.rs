@@ -403,6 +403,7 @@ fn revealing_kinds(planted: Planted) -> Vec<Kind> {
         Planted::AnswerBeforeFsync
         | Planted::DataNotSynced
         | Planted::NamesNotSynced
+        | Planted::Staging(_)
         | Planted::CheckpointNotSynced => {
             vec![Kind::Blackout]
         }
