@@ -265,7 +265,7 @@ mod tests {
     }
 
     fn catch_up(keyspace: &Keyspace) {
-        while !keyspace.live_indexes().iter().all(|index| index.catch_up(keyspace)) {}
+        while keyspace.live_indexes().iter().any(|index| index.catch_up(keyspace)) {}
     }
 
     #[test]

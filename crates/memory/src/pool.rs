@@ -107,6 +107,8 @@ pub struct Held {
     bytes: usize,
     /// The bytes may not be allocated yet.
     is_reserved: bool,
+    /// So much of a reservation is known to be allocated.
+    resident_bytes: usize,
     overdraws: bool,
 }
 
@@ -178,7 +180,14 @@ impl Memory {
 
 impl Held {
     fn none(memory: &Arc<Memory>, account: Account) -> Held {
-        Held { memory: memory.clone(), account, bytes: 0, is_reserved: true, overdraws: false }
+        Held {
+            memory: memory.clone(),
+            account,
+            bytes: 0,
+            is_reserved: true,
+            resident_bytes: 0,
+            overdraws: false,
+        }
     }
 
     /// How much it is.
@@ -187,7 +196,17 @@ impl Held {
         self.bytes
     }
 
-    /// Changes that without waiting.
+    /// Says how much of it is allocated by now. The rest still has to fit when it grows.
+    pub fn set_resident(&mut self, bytes: usize) {
+        self.resident_bytes = bytes;
+    }
+
+    /// What the measurements of the process have seen of it.
+    fn resident(&self) -> usize {
+        self.resident_bytes.min(self.bytes)
+    }
+
+    /// Changes how much it is, without waiting.
     pub fn resize(&mut self, bytes: usize) {
         let (memory, before) = (&self.memory, std::mem::replace(&mut self.bytes, bytes));
         if bytes == before {
@@ -242,8 +261,8 @@ impl Held {
             }
             // Freed memory takes a moment to return to the system.
             let obtainable = memory.obtainable(&plan, self.bytes);
-            let is_hopeless = bytes - self.bytes > plan.usage.limit_bytes
-                || (is_impatient && bytes - self.bytes > obtainable);
+            let is_hopeless = bytes > plan.usage.limit_bytes
+                || (is_impatient && bytes - self.resident() > obtainable);
             if is_hopeless || last_release.1.elapsed() >= SILENCE_MAX {
                 return Err(NoRoom);
             }
@@ -270,9 +289,10 @@ impl Held {
     fn take_beyond(&mut self, bytes: usize, plan: &Plan, is_impatient: bool) -> bool {
         let (memory, more) = (&self.memory, bytes - self.bytes);
         let (pool, used) = (memory.pool(self.account), memory.pool_bytes(self.account));
-        // What it has reserved before is resident by now.
         if more
-            > plan.spare_bytes.saturating_sub(memory.reserved_bytes().saturating_sub(self.bytes))
+            > plan
+                .spare_bytes
+                .saturating_sub(memory.reserved_bytes().saturating_sub(self.resident()))
         {
             return false;
         }
@@ -347,6 +367,14 @@ mod tests {
             Ok::<(), NoRoom>(())
         };
         assert_eq!(futures::future::join_all((0..10).map(grow)).await, [Ok(()); 10]);
+    }
+
+    #[tokio::test]
+    async fn a_request_cannot_pass_the_limit_in_small_steps() {
+        let memory = memory();
+        let mut held = memory.nothing(Account::Requests);
+        while held.bytes() < 2048 * MB && held.grow(held.bytes() + MB).await.is_ok() {}
+        assert_eq!(held.bytes(), 960 * MB);
     }
 
     #[tokio::test]

@@ -113,12 +113,18 @@ pub const GATEWAY_MIN: Level = level::INCARNATIONS;
 pub(crate) async fn follow_cluster(router: Arc<Router>) {
     const DELAY_MAX: Duration = Duration::from_secs(2);
     let (group, mut backoff) = (router.shard.group(), Backoff::new(FIRST_RISE_POLL, DELAY_MAX));
+    let mut too_low_since = None;
     while group.level() < LEVEL_MAX {
         tokio::time::sleep(backoff.next_delay()).await;
         let Some(leader) = router.leader_of(META_SHARD) else { continue };
         let level =
             ask_status(&router, leader).await.map_or(0, |status| status.level.min(LEVEL_MAX));
+        // A new cluster passes such a level. With it, the machine would count as ready before it accepts clients.
+        let may_pass = (SERVED_MIN..GATEWAY_MIN).contains(&level)
+            && too_low_since.get_or_insert_with(tokio::time::Instant::now).elapsed()
+                < DELAY_MAX / 2;
         if level > group.level()
+            && !may_pass
             && let Err(why) = group.raise_level(level).await
         {
             tracing::debug!("the feature level is not raised yet: {why}");

@@ -63,11 +63,12 @@ impl Connection {
 
     /// Reserves the input's memory after a read of so many bytes. `false`: there is nothing to process yet.
     pub(super) async fn hold_input(&mut self, read_bytes: usize) -> Result<bool, End> {
-        let (needed, len) = (self.needed_bytes(), self.input.len());
+        let (needed, len, queued) = (self.needed_bytes(), self.input.len(), self.queued_bytes());
         self.note_input();
         self.client().buffers.set_stalled_since(0);
         let memory = &self.dispatch.node.host.memory;
         let held = self.held.get_or_insert_with(|| memory.nothing(Account::Requests));
+        held.set_resident(len + queued);
         if needed <= COPIES * FREE_ROOM_BYTES {
             held.resize(needed.max(held.bytes()));
         } else if needed > held.bytes() && !self.is_skipping {

@@ -19,7 +19,7 @@ const ERRORS: [(&str, &str, &str); 24] = [
     ("MOVED", "Another node serves the key. The command was not executed.", "Use a cluster client, or [forwarding](../concepts/redirects.md)."),
     ("CROSSSLOT", "The keys are in different hash slots.", "Use [a hash tag](../concepts/redirects.md#keys-of-several-slots), or forwarding."),
     ("BUSY", "A write waited too long for [a running script](../develop/transactions-and-scripts.md#slow-scripts). It was not executed.", "Retry, or send SCRIPT KILL or FUNCTION KILL."),
-    ("OOM", "`maxmemory` or `once-maxmemory` is reached.", "Delete keys, raise the limit, or set an eviction policy."),
+    ("OOM", "`maxmemory` or `once-maxmemory` is reached, or a machine [lacks the memory](../operate/capacity.md#memory) for more data, for this command or for an index.", "Delete keys, raise the limit, set an eviction policy, or ask for less at once."),
     ("MISCONF", "The shard's [disks are nearly full](../operate/capacity.md#when-a-disk-fills). The command was not executed.", "Delete keys, or free or enlarge the disks."),
     ("NOAUTH", "The client has not logged in.", "Send AUTH, or HELLO with AUTH."),
     ("WRONGPASS", "The user does not exist or is off, or the password is wrong.", "Check the [user](../operate/users.md)."),
@@ -42,10 +42,11 @@ const ERRORS: [(&str, &str, &str); 24] = [
 /// Crates whose texts never become error replies.
 const OTHER_CRATES: [&str; 6] = ["admin", "archive", "compat-tests", "ebpf", "operator", "xtask"];
 /// Words that begin a text as a code would, and are neither codes nor in the reference of commands.
-const NOT_CODES: [&str; 15] = [
+const NOT_CODES: [&str; 16] = [
     "ALTER",
     "DIALECT",
     "LANGUAGE",
+    "LATERSEARCH",
     "MISSING",
     "OFFSET",
     "PRI",

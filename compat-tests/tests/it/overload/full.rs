@@ -76,8 +76,11 @@ fn what_can_never_fit_is_refused_and_the_connection_goes_on() {
     let node = Standalone::start(&["memory-limit=200mb"]);
     let (mut client, value) = (node.client(), "x".repeat(MB));
     expect_oom(&client.call(&["SET", "k", &value.repeat(150), "NX"]));
+    expect_oom(&client.call(&["SET", "k", &value.repeat(100)]));
     assert_eq!(client.call(&["SET", "k", &value]).text(), "OK");
-    expect_oom(&client.call(&[&["MGET"][..], &["k"; 400]].concat()));
+    client.call(&["SETRANGE", "paged", &(60 * MB).to_string(), "x"]);
+    expect_oom(&client.call(&["MGET", "paged", "paged"]));
+    client.call(&["DEL", "paged"]);
     client.call(&["MULTI"]);
     (0..150).for_each(|n| drop(client.call(&["SET", &n.to_string(), &value])));
     let aborted = client.call(&["EXEC"]).to_string();

@@ -15,6 +15,7 @@ fn value(number: usize) -> String {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn large_values_reach_the_log_in_parts_and_survive_checkpoints_between_those() {
     let mut testbed = Testbed::new(Machines::create(HOSTS, HOSTS), HOSTS);
     testbed.form_with(1, "--single-redis --set checkpoint-entries=10");
@@ -46,6 +47,7 @@ fn large_values_reach_the_log_in_parts_and_survive_checkpoints_between_those() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn init_warns_of_a_maxmemory_that_does_not_fit_the_machines() {
     let mut machines = Machines::create(HOSTS, HOSTS).with_variable("RINGFORT_MEMORY_LIMIT", "1gb");
     (0..HOSTS).for_each(|host| machines.start(host));

@@ -16,9 +16,10 @@ fn words(line: &str) -> Vec<&str> {
 
 /// Stores vectors, and creates the index `i`. Each takes about 7 KB in its key, and as much in the index.
 fn index_vectors(client: &mut Client, count: usize) {
-    let vector = "abcd".repeat(1536);
+    // An index stores equal vectors once.
+    let vector = |n: usize| format!("{n:08}").repeat(768);
     (0..count).for_each(|n| {
-        assert_eq!(client.call(&["HSET", &format!("e:{n}"), "v", &vector]).integer(), 1)
+        assert_eq!(client.call(&["HSET", &format!("e:{n}"), "v", &vector(n)]).integer(), 1)
     });
     client.call(&words(
         "FT.CREATE i PREFIX 1 e: SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 1536 DISTANCE_METRIC L2",
@@ -26,7 +27,7 @@ fn index_vectors(client: &mut Client, count: usize) {
 }
 
 #[test]
-fn a_failed_index_does_not_return_at_the_cost_of_writes() {
+fn no_index_is_built_at_the_cost_of_writes() {
     let node = Standalone::start(&["maxmemory=80mb"]);
     let (mut client, search) = (node.client(), words("FT.SEARCH i * LIMIT 0 0"));
     index_vectors(&mut client, 8_000);
@@ -39,6 +40,9 @@ fn a_failed_index_does_not_return_at_the_cost_of_writes() {
     delete(&mut client, 6_000..8_000);
     assert!(client.call(&search).is_error());
     assert_eq!(client.call(&["SET", "other", "1"]).text(), "OK");
+    client.call(&words("FT.DROPINDEX i"));
+    index_vectors(&mut client, 0);
+    assert!(client.call(&search).is_error());
     delete(&mut client, 4_000..6_000);
     assert_eq!(client.call(&search).items()[0].integer(), 4_000);
 }

@@ -75,8 +75,8 @@ pub(super) struct Built {
     pub(super) progress: u64,
     /// If it did not fit: the room that it had, and the size of the keys then.
     failure: Option<(usize, usize)>,
-    /// It follows one that did not fit, and has not been whole yet.
-    is_retry: bool,
+    /// Until a new index or another attempt is whole: the size of the keys when it began.
+    began_beside: Option<usize>,
 }
 
 /// Keys with their values; `None`: deleted.
@@ -102,7 +102,7 @@ impl Built {
             doubtful: Vec::new(),
             progress: 0,
             failure: None,
-            is_retry: false,
+            began_beside: None,
         }
     }
 
@@ -158,6 +158,13 @@ impl LiveIndex {
 
     pub(super) fn definition(&self) -> &Arc<Definition> {
         &self.definition
+    }
+
+    /// Marks it as created by a client, when the keys had this size.
+    pub(super) fn created_beside(mut self, stored_bytes: Option<usize>) -> LiveIndex {
+        Arc::get_mut(self.built.get_mut()).expect("no query has it yet").began_beside =
+            stored_bytes;
+        self
     }
 
     pub(super) fn is_of(&self, definition: &Arc<Definition>, stored: u8) -> bool {
@@ -277,8 +284,10 @@ impl LiveIndex {
     fn step(&self, keyspace: &Keyspace, built: &mut Built, mut weight_left: usize) {
         let (limit, bytes_before, mut renewed_bytes) = (keyspace.indexes.limit(), self.bytes(), 0);
         if may_fit_now(keyspace, built) {
-            *built =
-                Built { is_retry: true, ..Built::new(Index::new(self.definition.clone()), true) };
+            *built = Built {
+                began_beside: Some(keyspace.stored_bytes()),
+                ..Built::new(Index::new(self.definition.clone()), true)
+            };
         }
         let awaits_eviction = limit.evicts && keyspace.data_bytes() > limit.data_bytes;
         loop {
@@ -308,8 +317,11 @@ impl LiveIndex {
         self.publish(built);
         keyspace.indexes.count_bytes();
         keyspace.indexes.outdated_bytes.fetch_sub(renewed_bytes, Ordering::Release);
-        let bytes_max = if built.is_retry { limit.rebuilt_bytes } else { limit.data_bytes };
-        built.is_retry &= !built.is_whole();
+        // Later writes were admitted by a leader, whose index may have been whole by then.
+        let of_new =
+            |before| limit.new_bytes.saturating_add(keyspace.stored_bytes().saturating_sub(before));
+        let bytes_max = built.began_beside.map_or(usize::MAX, of_new).min(limit.data_bytes);
+        built.began_beside = built.began_beside.filter(|_| !built.is_whole());
         let excess = keyspace.data_bytes().saturating_sub(bytes_max);
         if excess > 0 && !limit.evicts && self.bytes() > bytes_before {
             let failure = Some((self.bytes().saturating_sub(excess), keyspace.stored_bytes()));
@@ -417,7 +429,7 @@ fn unpinned(built: &mut Arc<Built>, wait_max: Duration) -> Option<&mut Built> {
 /// Whether an index has failed, and much has changed since.
 fn may_fit_now(keyspace: &Keyspace, built: &Built) -> bool {
     built.failure.is_some_and(|(had_bytes, stored_bytes)| {
-        let room = keyspace.indexes.limit().rebuilt_bytes.saturating_sub(keyspace.data_bytes());
+        let room = keyspace.indexes.limit().new_bytes.saturating_sub(keyspace.data_bytes());
         room > had_bytes + had_bytes / CHANGE_ONE_IN + STEP_WEIGHT
             || keyspace.stored_bytes() < stored_bytes - stored_bytes / CHANGE_ONE_IN
     })

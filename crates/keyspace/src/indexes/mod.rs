@@ -63,8 +63,8 @@ pub(crate) struct Indexes {
 pub struct IndexLimit {
     /// An index fails if it makes the data and all indexes larger than this.
     pub data_bytes: usize,
-    /// The same for one that has failed before. It is less, so that the index leaves room for writes when it returns.
-    pub rebuilt_bytes: usize,
+    /// The same for one that is new, or has failed before. It is less, so that the index leaves room for writes.
+    pub new_bytes: usize,
     /// Keys are evicted at that size, so an index waits instead.
     pub evicts: bool,
     /// The rows of all cursors.
@@ -75,7 +75,7 @@ impl Default for IndexLimit {
     fn default() -> IndexLimit {
         IndexLimit {
             data_bytes: usize::MAX,
-            rebuilt_bytes: usize::MAX,
+            new_bytes: usize::MAX,
             evicts: false,
             cursors_bytes: usize::MAX,
         }
@@ -194,7 +194,8 @@ impl Keyspace {
                 || before.iter().any(|index| index.name() == name && index.stored() == stored);
             known.unwrap_or_else(|| {
                 let scans = !(is_by_client && definition.skips_initial_scan()) || is_altered();
-                Arc::new(LiveIndex::new(name, definition.clone(), stored, scans))
+                let index = LiveIndex::new(name, definition.clone(), stored, scans);
+                Arc::new(index.created_beside(is_by_client.then(|| self.stored_bytes())))
             })
         };
         let usable = catalog.definitions().iter().filter(|(db, ..)| *db < self.databases());

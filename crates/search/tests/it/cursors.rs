@@ -35,6 +35,7 @@ fn a_read_that_is_sent_again_skips_no_page_and_an_idle_cursor_ends() {
     ] {
         assert_eq!(read(&mut cursors, token, 100), page);
     }
+    let mut cursors = Cursors::default();
     cursors.run(&later.request.encode(), 0, usize::MAX).unwrap();
     assert_eq!(read(&mut cursors, 2, 101), "-Cursor not found");
     assert!(cursors.is_empty());

@@ -9,8 +9,8 @@ use settings::Settings;
 
 use crate::witness::Witness;
 
-/// An index fails when it takes the data beyond `maxmemory` by this share and this much. Indexes grow after their
-/// writes, so a full shard is always a little beyond it.
+/// An index that exists fails when it takes the data beyond `maxmemory` by this share and this much. Indexes grow
+/// after their writes, so a full shard is always a little beyond it.
 const INDEX_EXCESS_ONE_IN: usize = 16;
 const INDEX_EXCESS_BYTES_MIN: usize = 8 << 20;
 
@@ -55,7 +55,7 @@ impl ReplicaMemory {
         let evicts = self.settings.eviction().is_some_and(|it| self.keyspace.can_evict(it));
         IndexLimit {
             data_bytes: of_setting.map_or(of_machine, |bytes| bytes.min(of_machine)),
-            rebuilt_bytes: maxmemory.map_or(fitting, |bytes| bytes.min(fitting)),
+            new_bytes: maxmemory.map_or(fitting, |bytes| bytes.min(fitting)),
             evicts: evicts && of_setting.is_some_and(|bytes| bytes <= of_machine),
             cursors_bytes: plan.work_bytes.max(plan.clients_bytes_max),
         }
