@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use keyspace::{Call, Keyspace, Lack, QUICK_BYTES, Room};
-use memory::{Account, Held, Lane, Memory, NoRoom};
+use memory::{Account, Held, Lane, Memory, NoRoom, SMALL_BYTES_MAX};
 use metrics::{Meter, Metrics};
 use raft::Unreadable;
 
@@ -105,7 +105,12 @@ impl Reader {
         loop {
             let had_bytes = if is_first { 0 } else { room.bytes };
             if lack.bytes() > room.bytes {
-                room.bytes = lack.bytes().min(self.memory.obtainable_bytes());
+                // The room for its reply may be reserved here. It is then neither released nor free.
+                let obtainable = self
+                    .memory
+                    .obtainable_bytes()
+                    .saturating_sub(segment.request.room.saturating_mul(2));
+                room.bytes = lack.bytes().min(obtainable.max(SMALL_BYTES_MAX));
                 if room.bytes <= had_bytes {
                     return (segment, ReadResult::NoRoom);
                 }

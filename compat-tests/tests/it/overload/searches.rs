@@ -28,7 +28,7 @@ fn index_vectors(client: &mut Client, count: usize) {
 
 #[test]
 fn no_index_is_built_at_the_cost_of_writes() {
-    let node = Standalone::start(&["maxmemory=80mb"]);
+    let node = Standalone::start(&["maxmemory=74mb"]);
     let (mut client, search) = (node.client(), words("FT.SEARCH i * LIMIT 0 0"));
     index_vectors(&mut client, 8_000);
     assert!(client.call(&search).is_error());

@@ -14,6 +14,9 @@ use crate::witness::Witness;
 const INDEX_EXCESS_ONE_IN: usize = 16;
 const INDEX_EXCESS_BYTES_MIN: usize = 8 << 20;
 
+/// No index fails while its shard is smaller. The log may create it again after `maxmemory` was lowered.
+const UNLIMITED_BYTES_MAX: usize = 8 << 20;
+
 /// See the module's documentation.
 pub(crate) struct ReplicaMemory {
     pub(crate) keyspace: Arc<Keyspace>,
@@ -55,7 +58,9 @@ impl ReplicaMemory {
         let evicts = self.settings.eviction().is_some_and(|it| self.keyspace.can_evict(it));
         IndexLimit {
             data_bytes: of_setting.map_or(of_machine, |bytes| bytes.min(of_machine)),
-            new_bytes: maxmemory.map_or(fitting, |bytes| bytes.min(fitting)),
+            new_bytes: maxmemory
+                .map_or(fitting, |bytes| bytes.min(fitting))
+                .max(UNLIMITED_BYTES_MAX),
             evicts: evicts && of_setting.is_some_and(|bytes| bytes <= of_machine),
             cursors_bytes: plan.work_bytes.max(plan.clients_bytes_max),
         }
