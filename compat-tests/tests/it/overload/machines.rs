@@ -2,7 +2,7 @@
 
 use compat_tests::gray::Testbed;
 use compat_tests::machines::{LIMIT, Machines, log_in};
-use compat_tests::wait;
+use compat_tests::{cgroup, wait};
 
 use super::MB;
 
@@ -49,8 +49,11 @@ fn large_values_reach_the_log_in_parts_and_survive_checkpoints_between_those() {
 #[test]
 #[ignore = "cargo xtask test: root"]
 fn init_warns_of_a_maxmemory_that_does_not_fit_the_machines() {
-    let mut machines = Machines::create(HOSTS, HOSTS).with_variable("RINGFORT_MEMORY_LIMIT", "1gb");
+    let mut machines = Machines::create(HOSTS, HOSTS);
     (0..HOSTS).for_each(|host| machines.start(host));
+    let _limits = Vec::from_iter(
+        (0..HOSTS).map(|host| cgroup::Limit::memory(machines.started(host).id(), 1 << 30)),
+    );
     let output =
         machines.admin(0, "init --shards 3 --set maxmemory=500mb --password-file password");
     assert_eq!(output.matches("lower maxmemory").count(), HOSTS, "{output}");

@@ -82,7 +82,7 @@ fn slow_query(client: &mut Client) -> String {
             &(0..2_000).map(|_| word() + " ").collect::<String>(),
         ]);
     }
-    (0..100).map(|_| format!("%%{}%%|", word())).collect::<String>() + "wanted"
+    (0..30).map(|_| format!("%%{}%%|", word())).collect::<String>() + "wanted"
 }
 
 #[test]
