@@ -45,6 +45,7 @@ enum Progress {
 }
 
 /// What the log says about a request.
+#[expect(clippy::large_enum_variant, reason = "nearly all verdicts have a response")]
 pub enum Verdict {
     /// It was executed, with this response.
     Executed(Response),
