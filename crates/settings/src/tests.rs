@@ -1,5 +1,7 @@
 //! Tests of the settings.
 
+use keyspace::{Eviction, Order};
+
 use super::*;
 
 fn get(settings: &Settings, name: &str) -> String {
