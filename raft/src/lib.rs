@@ -66,7 +66,7 @@ pub use group::{
 };
 pub use health::Symptom;
 pub use level::{LEVEL_MAX, Level};
-pub use log::{Fsync, LogThreads};
+pub use log::{DURABLE_BIT, Fsync, LogThreads};
 pub use machine::{Committed, Machine, Pinned, UnitBytes, UnitId, Units, Unreadable};
 pub use network::{
     Caller, Channel, Groups, Health, Hub, Identity, MachineChannel, MachineEntry, MachineName,

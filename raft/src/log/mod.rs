@@ -86,7 +86,7 @@ pub(crate) const TICK: Duration = Duration::from_secs(1);
 
 /// A payload that begins with this bit is on disk before it is acknowledged, whatever [`Fsync`] says: for
 /// agreements between two groups, of which one must not forget its part.
-const DURABLE_BIT: u8 = 0x80;
+pub const DURABLE_BIT: u8 = 0x80;
 /// The same holds for all entries of groups from this id on.
 const DURABLE_GROUPS: GroupId = 1 << 31;
 

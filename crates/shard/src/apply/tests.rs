@@ -294,3 +294,23 @@ fn entries_in_flight_share_one_pause_for_a_checkpoint() {
     assert_eq!(pauses_after(&entries, 3), [0, 3]);
     assert_eq!(pauses_after(&entries, 0), [0, 1, 2], "nobody waits for a follower");
 }
+
+#[test]
+fn a_write_whose_parts_another_leader_has_replaced_is_skipped() {
+    let mut writes = EntryWriter::default();
+    writes.command(0, &[b"set", b"k", b"staged"]);
+    let (whole, records) = (payload(&writes), writes.raw());
+    let part = |id: u64| {
+        let numbers = [id, records.len() as u64, 0].map(u64::to_le_bytes);
+        Bytes::from([&[PART_BYTE], numbers.as_flattened(), records].concat())
+    };
+    for (last_id, reply) in [(1, "$6\r\nstaged\r\n"), (2, "$-1\r\n")] {
+        let (machine, end) = (machine(), keyspace::entry::records_end(&whole));
+        let apply = |payload| machine.apply(Committed { index: 1, term: TERM, payload: &payload });
+        apply(part(1)).unwrap();
+        let shortened = machine.stage.shorten(1, &whole, end - records.len()..end).unwrap();
+        apply(part(last_id)).unwrap();
+        apply(shortened).unwrap();
+        assert_eq!(get(&machine, b"k"), reply);
+    }
+}

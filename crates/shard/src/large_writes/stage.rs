@@ -15,19 +15,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use raft::{PAYLOAD_BYTES_MAX, UnitBytes, UnitId, Unreadable};
+use raft::{DURABLE_BIT, PAYLOAD_BYTES_MAX, UnitBytes, UnitId, Unreadable};
 
 use crate::across::Flaw;
 
 /// After the unit of the kept replies.
 pub(crate) const STAGE_UNIT: UnitId = (1 << 24) + 3;
 
-/// First bytes of entries, where those with commands have their version.
+/// First bytes of entries, where those with commands have their version. A shortened one has the [`DURABLE_BIT`] of
+/// the whole.
 pub(crate) const PART_BYTE: u8 = 0x41;
 const SHORTENED_BYTE: u8 = 0x42;
-
-/// The bit of the first byte that makes the log sync an entry. A shortened one has that of the whole.
-const DURABLE_BIT: u8 = 0x80;
 
 /// Free space on both sides of the records. As a rule the rest of their entry fits, and they are not copied again.
 const MARGIN_BYTES: usize = 4096;
