@@ -85,6 +85,8 @@ pub struct Memory {
     accounts: [AtomicUsize; Account::ALL.len()],
     /// The part of the accounts that is reserved, and so may not be resident yet.
     reserved_bytes: AtomicUsize,
+    /// The part of them whose holders wait for more.
+    waiting_bytes: AtomicUsize,
     /// When the accounts exceed this, the process is measured again.
     measure_at_bytes: AtomicUsize,
     clients: Pool,
@@ -129,6 +131,7 @@ impl Memory {
         Memory {
             accounts: Default::default(),
             reserved_bytes: AtomicUsize::new(0),
+            waiting_bytes: AtomicUsize::new(0),
             measure_at_bytes: AtomicUsize::new(UNMEASURED_BYTES_MAX),
             clients: Pool::new(plan.clients_bytes),
             work: Pool::new(plan.work_bytes),

@@ -6,10 +6,11 @@
 //!    and requests that grow step by step cannot wait for each other for ever.
 //! 3. It has waited for [`PATIENCE`], and the process has more memory than it was advised to.
 //!
-//! It is refused if it could never fit, or if nothing was released for [`SILENCE_MAX`].
+//! It is refused if it could never fit, if only others that wait have the memory it needs, or if the accounts have stood
+//! still for [`SILENCE_MAX`].
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
@@ -48,15 +49,13 @@ pub(crate) struct Pool {
     /// Those of them who are first in their queues, and have run out of patience.
     starved: AtomicUsize,
     is_overdrawn: AtomicBool,
-    /// Counts releases while anybody waits.
-    releases: AtomicU64,
     released: Notify,
 }
 
 impl Pool {
     pub(crate) fn new(size: usize) -> Pool {
-        let (queues, waiters, starved, is_overdrawn, releases, released) = Default::default();
-        Pool { size: size.into(), queues, waiters, starved, is_overdrawn, releases, released }
+        let (queues, waiters, starved, is_overdrawn, released) = Default::default();
+        Pool { size: size.into(), queues, waiters, starved, is_overdrawn, released }
     }
 
     #[inline]
@@ -78,25 +77,52 @@ impl Pool {
 
     fn note_release(&self) {
         if self.waiters() > 0 {
-            self.releases.fetch_add(1, Ordering::Relaxed);
             self.released.notify_waiters();
         }
     }
 }
 
 /// Counts something until it is dropped.
-pub(crate) struct Counted<'c>(&'c AtomicUsize);
+pub(crate) struct Counted<'c>(&'c AtomicUsize, usize);
 
 impl Counted<'_> {
     pub(crate) fn on(count: &AtomicUsize) -> Counted<'_> {
-        count.fetch_add(1, Ordering::SeqCst);
-        Counted(count)
+        Counted::as_many(count, 1)
+    }
+
+    fn as_many(count: &AtomicUsize, number: usize) -> Counted<'_> {
+        count.fetch_add(number, Ordering::SeqCst);
+        Counted(count, number)
     }
 }
 
 impl Drop for Counted<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
+        self.0.fetch_sub(self.1, Ordering::SeqCst);
+    }
+}
+
+/// What a waiter has seen of all accounts together. Small requests that come and go are no progress for it.
+struct Progress {
+    least_bytes: usize,
+    most_bytes: usize,
+    /// When they last left that range.
+    at: Instant,
+}
+
+impl Progress {
+    fn new() -> Progress {
+        Progress { least_bytes: usize::MAX, most_bytes: 0, at: Instant::now() }
+    }
+
+    /// Takes a sample, and returns for how long there has been none.
+    fn silence(&mut self, bytes: usize) -> Duration {
+        if !(self.least_bytes..=self.most_bytes).contains(&bytes) {
+            let (least_bytes, most_bytes) =
+                (self.least_bytes.min(bytes), self.most_bytes.max(bytes));
+            *self = Progress { least_bytes, most_bytes, at: Instant::now() };
+        }
+        self.at.elapsed()
     }
 }
 
@@ -232,10 +258,12 @@ impl Held {
     pub async fn grow(&mut self, bytes: usize) -> Result<(), NoRoom> {
         let memory = self.memory.clone();
         let (pool, is_small) = (memory.pool(self.account), bytes <= SMALL_BYTES_MAX);
-        if bytes <= self.bytes || ((is_small || pool.waiters() == 0) && self.take_room(bytes)) {
+        let may_pass = pool.waiters() == 0 || (is_small && !pool.is_starved());
+        if bytes <= self.bytes || (may_pass && self.take_room(bytes)) {
             return Ok(());
         }
         let (_waits, mut since) = (Counted::on(&pool.waiters), Instant::now());
+        let _keeps = Counted::as_many(&memory.waiting_bytes, self.bytes);
         let queue = if is_small { 0 } else { 1 + usize::from(self.bytes > SMALL_BYTES_MAX) };
         let _first = match self.overdraws {
             true => None,
@@ -244,16 +272,15 @@ impl Held {
         if !is_small {
             since = Instant::now();
         }
-        let (mut last_release, mut starved) = ((0, Instant::now()), None);
+        let (mut progress, mut hopeful_at, mut starved) = (Progress::new(), Instant::now(), None);
         loop {
             let released = pool.released.notified();
             let (plan, is_impatient) = (memory.plan(), since.elapsed() >= PATIENCE);
             if self.take_room(bytes) || self.take_beyond(bytes, &plan, is_impatient) {
                 return Ok(());
             }
-            let releases = pool.releases.load(Ordering::Relaxed);
-            if releases != last_release.0 {
-                last_release = (releases, Instant::now());
+            if !self.has_to_give_way(bytes, &plan) {
+                hopeful_at = Instant::now();
             }
             if is_impatient {
                 starved.get_or_insert_with(|| Counted::on(&pool.starved));
@@ -262,13 +289,28 @@ impl Held {
             // Freed memory takes a moment to return to the system.
             let obtainable = memory.obtainable(&plan, self.bytes);
             let is_hopeless = bytes > plan.usage.limit_bytes
-                || (is_impatient && bytes - self.resident() > obtainable);
-            if is_hopeless || last_release.1.elapsed() >= SILENCE_MAX {
+                || (is_impatient && bytes - self.resident() > obtainable)
+                || hopeful_at.elapsed() >= PATIENCE;
+            if is_hopeless || progress.silence(memory.all_held_bytes()) >= SILENCE_MAX {
                 return Err(NoRoom);
             }
             // It looks again in either case.
             let _ = timeout(RECHECK_INTERVAL, released).await;
         }
+    }
+
+    /// Whether it waits for memory that only other waiters have, and is the one of them that must be refused: the one
+    /// that overdraws the pool, if any does.
+    fn has_to_give_way(&self, bytes: usize, plan: &Plan) -> bool {
+        let memory = &self.memory;
+        let is_overdrawn = memory.pool(self.account).is_overdrawn.load(Ordering::SeqCst);
+        let wanted = bytes - self.bytes + memory.reserved_bytes().saturating_sub(self.resident());
+        let waiting = memory.waiting_bytes.load(Ordering::SeqCst);
+        // A reservation that is resident frees its memory twice.
+        let releasable = memory.all_held_bytes().saturating_sub(waiting).saturating_mul(2);
+        self.bytes > SMALL_BYTES_MAX
+            && (self.overdraws || !is_overdrawn)
+            && wanted > plan.spare_bytes.saturating_add(releasable)
     }
 
     /// The first rule.
@@ -367,6 +409,28 @@ mod tests {
             Ok::<(), NoRoom>(())
         };
         assert_eq!(futures::future::join_all((0..10).map(grow)).await, [Ok(()); 10]);
+    }
+
+    #[tokio::test]
+    async fn of_two_requests_that_need_each_others_memory_one_is_refused_soon() {
+        let memory = memory();
+        let grow = |mut held: Held| async move { held.grow(800 * MB).await };
+        let both = futures::future::join_all([450, 450].map(|mb| grow(at_once(&memory, mb))));
+        assert_eq!(timeout(SILENCE_MAX / 2, both).await.unwrap(), [Ok(()), Err(NoRoom)]);
+    }
+
+    #[tokio::test]
+    async fn small_requests_do_not_keep_a_waiter_waiting_for_ever() {
+        let memory = memory();
+        let _unread = memory.charge(Account::Replies, 600 * MB);
+        let mut waiting = pin!(memory.reserve(Account::Replies, 100 * MB));
+        for _ in 0..16 {
+            match timeout(SILENCE_MAX / 8, &mut waiting).await {
+                Ok(result) => return assert!(result.is_err()),
+                Err(_) => drop(memory.charge(Account::Requests, MB)),
+            }
+        }
+        panic!("it still waits");
     }
 
     #[tokio::test]
