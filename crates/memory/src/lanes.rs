@@ -43,6 +43,8 @@ pub enum Lane {
     Long,
     /// Searches, which may take seconds with little memory.
     Search,
+    /// The steps of TLS handshakes, which take up to some milliseconds and come by the thousand.
+    Handshakes,
 }
 
 impl Lane {
@@ -54,7 +56,7 @@ impl Lane {
 
 pub(crate) struct Lanes {
     /// By [`Lane`].
-    permits: [Arc<Semaphore>; 3],
+    permits: [Arc<Semaphore>; 4],
     waiters: AtomicUsize,
     has_threads: bool,
 }
@@ -79,7 +81,8 @@ impl Lanes {
 
     fn new(cores: usize, has_threads: bool) -> Lanes {
         // Brief work also waits for locks.
-        let permits = [2 * cores.max(2), cores, cores].map(|count| Arc::new(Semaphore::new(count)));
+        let permits = [2 * cores.max(2), cores, cores, cores.div_ceil(2)]
+            .map(|count| Arc::new(Semaphore::new(count)));
         Lanes { permits, waiters: AtomicUsize::new(0), has_threads }
     }
 
@@ -107,7 +110,7 @@ impl Turn {
         let Turn { lane, has_threads, permit } = self;
         let threads = match lane {
             _ if !has_threads => return work(),
-            Lane::Brief => Handle::current(),
+            Lane::Brief | Lane::Handshakes => Handle::current(),
             Lane::Long | Lane::Search => BACKGROUND.handle().clone(),
         };
         let running = threads.spawn_blocking(move || {

@@ -12,10 +12,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
+use futures::FutureExt;
 use parking_lot::Mutex;
 use rustls::{ServerConfig, ServerConnection};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
+use tokio::task::unconstrained;
 
 use crate::{ClientAuth, Credentials};
 
@@ -127,13 +129,24 @@ impl Socket {
         }
     }
 
-    /// Whether the next read may be a step of a TLS handshake, which costs as much as a hundred commands.
+    /// Whether the next read is a step of a TLS handshake, which can cost as much as a thousand commands.
     pub fn is_handshaking(&self) -> bool {
         self.tls.as_ref().is_some_and(|mode| match &*mode.lock() {
-            ClientMode::Unknown { .. } => true,
+            ClientMode::Unknown { .. } => {
+                let mut first = [0];
+                let peeked = unconstrained(self.tcp.stream.peek(&mut first)).now_or_never();
+                matches!(peeked, Some(Ok(1))) && first == [HANDSHAKE]
+            }
             ClientMode::Encrypted(session) => session.tls.is_handshaking(),
             ClientMode::Plain => false,
         })
+    }
+
+    /// Whether the client has left before its handshake was answered, so that it can have sent no command.
+    pub fn has_abandoned_handshake(&self) -> bool {
+        self.tls.as_ref().is_some_and(|mode| matches!(*mode.lock(), ClientMode::Unknown { .. }))
+            && self.is_handshaking()
+            && unconstrained(self.is_left()).now_or_never() == Some(true)
     }
 
     /// Whether accepted bytes are still buffered. If so, call [`Socket::try_write`] again, even
@@ -388,6 +401,27 @@ mod tests {
         write.shutdown().await.unwrap();
         let end = read.read(&mut [0]).await;
         assert!(matches!(end, Ok(0)), "the server closes its side too: {end:?}");
+    }
+
+    #[tokio::test]
+    async fn only_a_tls_client_has_a_handshake_to_abandon() {
+        let (own, listener) = (credentials(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        for (first, is_tls) in [(HANDSHAKE, true), (b'*', false)] {
+            let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let tcp = Arc::new(listener.accept().await.unwrap().0);
+            let socket = Socket::new(tcp, Some(&own), ClientAuth::No, false);
+            client.write_all(&[first]).await.unwrap();
+            socket.readable().await.unwrap();
+            assert_eq!(
+                (socket.is_handshaking(), socket.has_abandoned_handshake()),
+                (is_tls, false)
+            );
+            drop(client);
+            while !socket.is_left().await {
+                tokio::task::yield_now().await;
+            }
+            assert_eq!(socket.has_abandoned_handshake(), is_tls);
+        }
     }
 
     #[tokio::test]

@@ -52,8 +52,7 @@ pub struct Exchange {
     /// Wakes [`Exchange::send_outgoing`].
     outgoing_added: Notify,
     connections: Mutex<Connections>,
-    /// For the steps of TLS handshakes, and for the chunks of long requests and replies.
-    pub(super) handshakes: Turns,
+    /// For the chunks of long requests and replies.
     pub(super) chunks: Arc<Turns>,
 }
 
@@ -75,7 +74,6 @@ impl Exchange {
             outgoing: Mutex::default(),
             outgoing_added: Notify::new(),
             connections: Mutex::default(),
-            handshakes: Turns::default(),
             chunks: Arc::default(),
         };
         exchange.note_check(&mut exchange.connections.lock(), raft::uptime());

@@ -279,10 +279,13 @@ impl Connection {
             } else if !readable(&self.stream, self.client()).await? {
                 continue;
             }
-            if self.is_new && self.stream.is_handshaking() {
-                Box::pin(self.sink.0.handshakes.next()).await;
-            }
-            match self.try_read() {
+            let read = if self.is_new && self.stream.is_handshaking() {
+                let memory = &self.dispatch.node.host.memory;
+                Box::pin(self.stream.shake_hands(&mut self.input, memory)).await
+            } else {
+                self.try_read()
+            };
+            match read {
                 Ok(0) => return Err(self.write_last_messages().await),
                 Ok(_) if self.input.len() as u64 > self.query_bytes_max() => {
                     tracing::warn!("closed a client: its input exceeds client-query-buffer-limit");

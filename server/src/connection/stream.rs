@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use memory::Account;
+use memory::{Account, Lane, Memory};
 use metrics::stats::count;
 use settings::OutputClass;
 use shard::Replies;
@@ -58,7 +58,7 @@ impl From<io::Error> for End {
 
 /// See the module's documentation.
 pub struct ClientStream {
-    socket: Socket,
+    socket: Arc<Socket>,
     /// Buffered input, which comes before what the socket has.
     buffered: Buffered,
     /// Those of its thread for long replies.
@@ -68,7 +68,7 @@ pub struct ClientStream {
 impl ClientStream {
     /// For a socket of which nothing was read.
     pub fn new(socket: Socket, turns: Arc<Turns>) -> ClientStream {
-        ClientStream { socket, buffered: Buffered::default(), turns }
+        ClientStream { socket: Arc::new(socket), buffered: Buffered::default(), turns }
     }
 
     /// Called before a read: a client with much buffered input yields to the others of its thread.
@@ -118,9 +118,22 @@ impl ClientStream {
         Ok(input.len() - before)
     }
 
-    /// Whether the next read may be a step of a TLS handshake.
+    /// Whether the next read is a step of a TLS handshake.
     pub fn is_handshaking(&self) -> bool {
         self.socket.is_handshaking()
+    }
+
+    /// [`ClientStream::try_read_buf`] for such a step. It runs on another thread: a command or a heartbeat passes
+    /// through many tasks, and each of them would wait for a signature.
+    pub async fn shake_hands(&self, input: &mut BytesMut, memory: &Memory) -> io::Result<usize> {
+        let (turn, socket) = (memory.turn(Lane::Handshakes).await, self.socket.clone());
+        if socket.has_abandoned_handshake() {
+            return Ok(0);
+        }
+        let mut first = BytesMut::new();
+        let (read, first) = turn.run(move || (socket.try_read_buf(&mut first), first)).await;
+        input.extend_from_slice(&first);
+        read
     }
 
     /// Writes all of `out`. Waits for a client that does not read, which is the back-pressure on
