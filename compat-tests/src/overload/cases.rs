@@ -35,7 +35,7 @@ const fn exclusive(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 22] = [
+pub const CASES: [Case; 23] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -49,6 +49,7 @@ pub const CASES: [Case; 22] = [
     case("keys", "20 clients ask for KEYS * of 500,000", keys),
     Case { holds_writes: true, ..case("large-scripts", "12 scripts return 20 MB", large_scripts) },
     case("large-sets", "30 clients SET 10 MB", large_sets),
+    case("large-msets", "12 clients MSET 12 MB in all shards", large_msets),
     case("flood", "50 clients SET 100 KB 200 times", flood),
     case("half-sent", "20 clients send half of a value of 50 MB", half_sent),
     case("last-pages", "12 clients search for the last 10 of 20,000 documents", last_pages),
@@ -136,6 +137,18 @@ fn large_sets(load: &Load) {
     });
     let mut client = load.ports.connect(0);
     for key in (0..7).map(|n| format!("set:{n}")) {
+        client.send(&["GETDEL", &key]);
+        client.expect_string(value);
+    }
+}
+
+fn large_msets(load: &Load) {
+    let (value, keys) = (&load.bytes[..load.scaled(2 * MB)], (0..6).map(|n| format!("mset:{n}")));
+    let pairs = keys.clone().flat_map(|key| [key.into_bytes(), value.to_vec()]);
+    let command: Vec<_> = words("MSET").into_iter().chain(pairs).collect();
+    load.clients(12, |client, _| drop(client.call(&command)));
+    let mut client = load.ports.connect(0);
+    for key in keys {
         client.send(&["GETDEL", &key]);
         client.expect_string(value);
     }

@@ -63,6 +63,7 @@ impl Overload {
         let open_files = rustix::process::getrlimit(rustix::process::Resource::Nofile);
         let most = rustix::process::Rlimit { current: open_files.maximum, ..open_files };
         rustix::process::setrlimit(rustix::process::Resource::Nofile, most).expect("anyone may");
+        separate_heaps();
         // The values of 1 MB are the same at every size.
         let maxmemory = (MAXMEMORY_BYTES - 5 * MB) / divisor + 5 * MB;
         let limit_bytes = SHARDS * (maxmemory * 4 / 3 + 30 * MB) + 256 * MB;
@@ -146,6 +147,20 @@ impl Overload {
 
     fn metric(&self, name: &str) -> Vec<f64> {
         (0..MACHINES).flat_map(|host| metric_of(&self.testbed.machines, host, name)).collect()
+    }
+}
+
+/// Gives each thread a heap of its own. A client at a low priority can keep the lock of a shared one for a second, and a
+/// bystander would count that as the machine's delay.
+#[cfg_attr(
+    target_env = "gnu",
+    expect(unsafe_code, reason = "no library has a safe function for this")
+)]
+fn separate_heaps() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: it takes two numbers, and locks what it changes.
+    unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, 1024);
     }
 }
 

@@ -1,4 +1,5 @@
-//! `faults overload [CASE]... [--minutes N]`: runs the cases of overload one by one, and then random mixes of them.
+//! `faults overload [CASE[+CASE]...]... [--minutes N] [--divisor N]`: runs the cases of overload one by one, and then
+//! random mixes of them. Cases that are joined by `+` run at once. The divisor shrinks them all.
 
 use std::time::{Duration, Instant};
 
@@ -12,31 +13,26 @@ const MINUTES: u64 = 30;
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
 pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<(), String> {
-    let (mut cases, mut minutes) = (Vec::new(), None);
+    let (mut rounds, mut minutes, mut divisor) = (Vec::new(), None, 1);
     while let Some(word) = words.next() {
-        match CASES.iter().find(|case| case.name == word) {
-            Some(case) => cases.push(case),
-            None if word == "--minutes" => {
-                minutes = Some(
-                    words
-                        .next()
-                        .and_then(|it| it.parse().ok())
-                        .ok_or("--minutes needs a number")?,
-                );
-            }
-            None => {
-                let known: String =
-                    CASES.iter().map(|it| format!("\n  {:18}{}", it.name, it.about)).collect();
-                return Err(format!("{word} is no case. Choose from:{known}"));
-            }
+        let mut number = || {
+            words
+                .next()
+                .and_then(|it| it.parse::<u64>().ok())
+                .ok_or(format!("{word} needs a number"))
+        };
+        match word.as_str() {
+            "--minutes" => minutes = Some(number()?),
+            "--divisor" => divisor = number()?.max(1) as usize,
+            names => rounds.push(names.split('+').map(case).collect::<Result<Vec<_>, _>>()?),
         }
     }
     let mixing =
-        Duration::from_secs(60 * minutes.unwrap_or(if cases.is_empty() { MINUTES } else { 0 }));
-    if cases.is_empty() {
-        cases.extend(&CASES);
+        Duration::from_secs(60 * minutes.unwrap_or(if rounds.is_empty() { MINUTES } else { 0 }));
+    if rounds.is_empty() {
+        rounds.extend(CASES.iter().map(|case| vec![case]));
     }
-    let (seed, overload) = (random::seed(), Overload::start(1));
+    let (seed, overload) = (random::seed(), Overload::start(divisor));
     println!("COMPAT_SEED={seed}; each machine has {} MB\n", overload.limit_bytes >> 20);
     println!(
         "| cases | seconds | longest SET, ms | longest read, ms | peak, MB | added, MB |\n|---|--:|--:|--:|--:|--:|"
@@ -55,11 +51,11 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<(), String>
         Ok::<_, String>(if cases[0].holds_writes { read } else { set.max(read) })
     };
     let mut failed = Vec::new();
-    for case in cases {
-        match round(&[case]) {
-            Ok(wait) if wait <= WAIT_MAX => {}
+    for cases in rounds {
+        match round(&cases) {
+            Ok(wait) if wait <= WAIT_MAX || cases.len() > 1 => {}
             Ok(wait) => failed
-                .push(format!("SLOW: beside {}, a small command waited {wait:.0?}", case.name)),
+                .push(format!("SLOW: beside {}, a small command waited {wait:.0?}", cases[0].name)),
             Err(failure) => failed.push(failure),
         }
     }
@@ -68,4 +64,12 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<(), String>
         failed.extend(round(&Overload::mix(&mut random)).err());
     }
     if failed.is_empty() { Ok(()) } else { Err(failed.join("\n")) }
+}
+
+fn case(name: &str) -> Result<&'static Case, String> {
+    CASES.iter().find(|case| case.name == name).ok_or_else(|| {
+        let known: String =
+            CASES.iter().map(|it| format!("\n  {:18}{}", it.name, it.about)).collect();
+        format!("{name} is no case. Choose from:{known}")
+    })
 }
