@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
 use keyspace::command::Keys;
-use keyspace::entry::{EntryReader, EntryWriter, Origin, Record};
+use keyspace::entry::{EntryReader, EntryWriter, GrowthLimits, Origin, Record};
 use keyspace::slot::slot_of;
 use keyspace::{Call, Clock, Command, Keyspace, Observer, Run, command, lookup};
 use resp::Reply;
@@ -242,7 +242,8 @@ fn apply(replicas: [&Arc<Keyspace>; 2], payload: &[u8], touched: &mut Touched) {
     let (clock, mut records) = (entry.clock(), entry.records());
     for replica in replicas {
         // Not the entry's own limit: the replicas are reused, so their counts of growth differ.
-        replica.begin_entry(Some(replica.growth() + ROOM_BYTES));
+        let limit = Some(replica.growth() + ROOM_BYTES);
+        replica.begin_entry(GrowthLimits { max: limit, ceiling: limit });
     }
     for _ in 0..RECORDS_MAX {
         let commands = match records.next_record() {

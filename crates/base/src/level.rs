@@ -22,7 +22,8 @@ pub const TRANSACTIONS: Level = 3;
 /// Release 0.4.0: the node record, with a data folder's incarnation and the rest of its state; messages in entries.
 pub const INCARNATIONS: Level = 4;
 
-/// Version 0.5.0: probes between processes, relayed connections, replies in checkpoints, and large writes in parts.
+/// Version 0.5.0: probes between processes, relayed connections, replies in checkpoints, large writes in parts, and
+/// a ceiling for the results of an entry.
 pub const HEALTH: Level = 5;
 
 /// The highest level that this version understands.

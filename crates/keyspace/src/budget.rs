@@ -10,8 +10,10 @@
 //!   clocks. Every replica and every later version has to refuse the same commands, so the constants here and the
 //!   charges of writes are a format, of feature level 3.
 //! - Writes that have run before are repeated without a budget: those of earlier levels, the effects of scripts, those
-//!   of
-//!   a slot that moves, and imported ones.
+//!   of a slot that moves, and imported ones.
+//!
+//! Even one result can be more than a machine has left. So an entry also has a *ceiling* for the growth of the data, and
+//! a handler spends the memory of what it builds from the room below that. These charges are a format of level 5.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -19,6 +21,7 @@ use std::collections::BTreeSet;
 use base::level;
 use resp::Reply;
 
+use crate::entry::GrowthLimits;
 use crate::keyspace::Keyspace;
 use crate::shortage::Shortage;
 
@@ -34,6 +37,17 @@ const ENTRY_WORK_MAX: u64 = 2 * WORK_MAX;
 /// Steps that a command always has, so that other clients in the same entry are not refused for ordinary commands.
 const WORK_MIN: u64 = 1 << 16;
 
+/// What a member of a large set, sorted set or hash takes beside its text, with its share of the table.
+pub(crate) const SET_MEMBER_BYTES: usize = 32;
+pub(crate) const ZSET_MEMBER_BYTES: usize = 64;
+pub(crate) const HASH_FIELD_BYTES: usize = 48;
+
+/// What an argument may take beside its bytes, while its command runs and as an element of a collection.
+pub const ELEMENT_BYTES: usize = 48;
+
+/// What an element takes while it is sorted or combined with others.
+pub(crate) const SCRATCH_BYTES: usize = 48;
+
 /// The reply to a command that would take memory beyond `maxmemory`.
 pub(crate) const OUT_OF_MEMORY: Reply<'static> = Shortage::Memory.reply();
 
@@ -42,6 +56,7 @@ pub(crate) const OUT_OF_MEMORY: Reply<'static> = Shortage::Memory.reply();
 pub(crate) enum BudgetExceeded {
     Bytes,
     Work,
+    Room,
 }
 
 impl From<BudgetExceeded> for Reply<'static> {
@@ -52,6 +67,10 @@ impl From<BudgetExceeded> for Reply<'static> {
             }
             BudgetExceeded::Work => {
                 "ERR the command would keep the shard busy for too long: ask for less in one command or pipeline"
+            }
+            BudgetExceeded::Room => {
+                "OOM a machine has too little memory left for the result of this command: store less at once, or give \
+                 the machines more memory"
             }
         })
     }
@@ -64,6 +83,8 @@ pub(crate) struct Budget {
     work_max: Cell<u64>,
     work: Cell<u64>,
     bytes: Cell<usize>,
+    /// What is left below the ceiling.
+    room: Cell<usize>,
     is_exceeded: Cell<bool>,
 }
 
@@ -74,6 +95,7 @@ impl Budget {
             work_max: Cell::new(WORK_MAX),
             work: Cell::new(0),
             bytes: Cell::new(0),
+            room: Cell::new(usize::MAX),
             is_exceeded: Cell::new(false),
         }
     }
@@ -81,7 +103,27 @@ impl Budget {
     /// Counts bytes of the reply, of new values or of temporary memory, before they are allocated.
     pub(crate) fn spend_bytes(&self, bytes: usize) -> Result<(), BudgetExceeded> {
         self.bytes.set(self.bytes.get().saturating_add(bytes));
-        self.check(self.bytes.get() <= BYTES_MAX || self.is_lifted(), BudgetExceeded::Bytes)
+        self.check(self.bytes.get() <= BYTES_MAX || self.is_lifted(), BudgetExceeded::Bytes)?;
+        self.spend_room(bytes)
+    }
+
+    /// Counts memory that only the ceiling limits, before it is allocated.
+    #[inline]
+    pub(crate) fn spend_room(&self, bytes: usize) -> Result<(), BudgetExceeded> {
+        let left = self.room.get().checked_sub(bytes);
+        self.room.set(left.unwrap_or(0));
+        self.check(left.is_some() || self.is_lifted(), BudgetExceeded::Room)
+    }
+
+    /// Whether so much memory could be spent. It saves an exact count.
+    #[inline]
+    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+        bytes <= self.room.get()
+    }
+
+    /// Sets the room of the command that has begun.
+    pub(crate) fn set_room(&self, bytes: usize) {
+        self.room.set(bytes);
     }
 
     /// Counts steps, before they are made.
@@ -126,6 +168,7 @@ impl Budget {
         self.work_max.set(work_max);
         self.work.set(0);
         self.bytes.set(0);
+        self.room.set(usize::MAX);
         self.is_exceeded.set(false);
     }
 
@@ -143,6 +186,8 @@ pub struct Allowance {
     /// Commands with [`Flags::EXPANDS`](crate::command::Flags::EXPANDS) are refused while [`Keyspace::growth`] is above
     /// this.
     growth_max: Option<i64>,
+    /// No such command that can be refused for memory takes [`Keyspace::growth`] beyond this.
+    ceiling: Option<i64>,
     /// Whether such a command has run.
     has_grown: bool,
 }
@@ -150,7 +195,7 @@ pub struct Allowance {
 impl Allowance {
     /// For writes that have run before.
     pub const UNLIMITED: Allowance =
-        Allowance { work_left: u64::MAX, growth_max: None, has_grown: false };
+        Allowance { work_left: u64::MAX, growth_max: None, ceiling: None, has_grown: false };
 
     /// For commands that are in no log: each has its budget, and they share nothing.
     pub(crate) const EACH_ALONE: Allowance =
@@ -160,10 +205,10 @@ impl Allowance {
     pub(crate) const LEAST: Allowance = Allowance { work_left: 0, ..Allowance::UNLIMITED };
 
     /// For the commands on a draft, which may add this many bytes. Like those of a transaction they are refused only
-    /// far beyond that.
-    pub(crate) fn of_draft(room_bytes: Option<i64>) -> Allowance {
+    /// far beyond that, or at the ceiling.
+    pub(crate) fn of_draft(room_bytes: Option<i64>, ceiling: i64) -> Allowance {
         let growth_max = room_bytes.map(|room| room.saturating_add(BYTES_MAX as i64));
-        Allowance { growth_max, ..Allowance::EACH_ALONE }
+        Allowance { growth_max, ceiling: Some(ceiling), ..Allowance::EACH_ALONE }
     }
 
     /// The steps of the next command.
@@ -188,6 +233,16 @@ impl Allowance {
         self.growth_max.is_some()
     }
 
+    /// The room below the ceiling; negative above it.
+    pub(crate) fn room(&self, growth: i64) -> Option<i64> {
+        self.ceiling.map(|ceiling| ceiling.saturating_sub(growth))
+    }
+
+    /// Whether [`Keyspace::growth`] includes the tables of collections.
+    pub(crate) fn counts_tables(&self) -> bool {
+        self.ceiling.is_some()
+    }
+
     pub(crate) fn note_growth(&mut self) {
         self.has_grown = true;
     }
@@ -208,10 +263,11 @@ impl Allowance {
 }
 
 impl Keyspace {
-    /// Gives the commands of an entry their allowance. `growth_max` is that of the entry.
-    pub fn begin_entry(&self, growth_max: Option<i64>) {
+    /// Gives the commands of an entry their allowance.
+    pub fn begin_entry(&self, GrowthLimits { max, ceiling }: GrowthLimits) {
         let has_budgets = self.level() >= level::TRANSACTIONS;
-        let limited = Allowance { work_left: ENTRY_WORK_MAX, growth_max, has_grown: false };
+        let limited =
+            Allowance { work_left: ENTRY_WORK_MAX, growth_max: max, ceiling, has_grown: false };
         self.replace_allowance(if has_budgets { limited } else { Allowance::UNLIMITED });
     }
 

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::command::Flags;
+use crate::argument::is;
+use crate::command::{Args, Flags};
 use crate::keyspace::{Call, Keyspace};
+use crate::number::parse_i64;
 use crate::room::{QUICK_BYTES, VISIT_BYTES};
 use crate::slot::slot_of;
 
@@ -66,7 +68,7 @@ impl Keyspace {
 
     fn bytes_of(&self, call: &Call<'_>) -> usize {
         let spec = &call.command.spec;
-        if spec.is_short() {
+        if spec.is_short() && !(spec.flags.has(Flags::COUNTS) && has_large_count(call.args)) {
             return 0;
         }
         if spec.flags.has(Flags::KEYLESS_DATA) {
@@ -88,9 +90,19 @@ impl Keyspace {
     }
 }
 
+fn has_large_count(args: Args<'_>) -> bool {
+    let count = match args {
+        [_, _, count] => Some(*count),
+        _ => args.windows(2).rfind(|pair| is(pair[0], "COUNT")).map(|pair| pair[1]),
+    };
+    count.and_then(parse_i64).is_some_and(|count| count >= (QUICK_BYTES / VISIT_BYTES) as i64)
+}
+
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Instant;
 
     use parking_lot::Condvar;
 
@@ -126,6 +138,16 @@ mod tests {
         assert_eq!(write(&keyspace, &[b"sunionstore", b"to", b"small"]), 0);
         assert_eq!(write(&keyspace, &[b"sunionstore", b"to", b"small", b"large"]), 1);
         assert_eq!(write(&keyspace, &[b"sadd", b"large", b"another"]), 0);
+        assert_eq!(write(&keyspace, &[b"spop", b"large", b"10"]), 0);
+        assert_eq!(write(&keyspace, &[b"spop", b"large", b"10000"]), 1);
+    }
+
+    #[test]
+    fn the_host_is_told_of_long_padding() {
+        let keyspace = Keyspace::new(1);
+        keyspace.run_long_work_by(count_long);
+        assert_eq!(write(&keyspace, &[b"setbit", b"k", b"8", b"1"]), 0);
+        assert_eq!(write(&keyspace, &[b"setbit", b"k", b"80000000", b"1"]), 1);
     }
 
     #[test]
@@ -144,6 +166,25 @@ mod tests {
             write(&keyspace, &[b"set", format!("key:{key}").as_bytes(), b"v"]);
         }
         assert_eq!(keys(), 1);
+    }
+
+    #[test]
+    fn the_next_entry_can_be_closed_during_a_long_write() {
+        static TIMES_TOLD: AtomicUsize = AtomicUsize::new(0);
+        let keyspace = Keyspace::new(1);
+        keyspace.run_long_work_by(|work| {
+            TIMES_TOLD.fetch_add(1, Ordering::SeqCst);
+            work();
+        });
+        std::thread::scope(|scope| {
+            let _writing = keyspace.writer();
+            let closing = scope.spawn(|| (keyspace.growth(), keyspace.last_seed()));
+            let limit = Instant::now() + Duration::from_secs(30);
+            while TIMES_TOLD.load(Ordering::SeqCst) == 0 && !closing.is_finished() {
+                assert!(Instant::now() < limit, "it blocks its thread");
+                std::thread::yield_now();
+            }
+        });
     }
 
     #[test]

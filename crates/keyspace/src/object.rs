@@ -2,6 +2,7 @@
 //! trait that every collection type implements.
 
 use crate::bloom::Bloom;
+use crate::budget::{HASH_FIELD_BYTES, SET_MEMBER_BYTES, ZSET_MEMBER_BYTES};
 use crate::countmin::CountMin;
 use crate::cuckoo::Cuckoo;
 use crate::hash::Hash;
@@ -149,6 +150,18 @@ impl Object {
     /// See [`Data::content_bytes`].
     pub(crate) fn content_bytes(&self) -> usize {
         each!(self, string => string.view().len(), data => data.content_bytes())
+    }
+
+    /// The same, perhaps with an estimate for the table of a large collection.
+    pub(crate) fn weight(&self, counts_tables: bool) -> usize {
+        self.content_bytes()
+            + match self {
+                _ if !counts_tables => 0,
+                Object::Set(set @ Set::Large(_)) => SET_MEMBER_BYTES * set.len(),
+                Object::Zset(zset @ Zset::Large(_)) => ZSET_MEMBER_BYTES * zset.len(),
+                Object::Hash(hash) => HASH_FIELD_BYTES * hash.table_len(),
+                _ => 0,
+            }
     }
 
     /// Appends its serialized form, for a checkpoint or a digest.

@@ -40,12 +40,17 @@ pub(crate) struct MachineRoom {
     /// For this process, and for the one of the followers that has least.
     spare_bytes: [AtomicUsize; 2],
     is_memory_full: AtomicBool,
+    /// By how much the data of each replica of this process may grow, and how many they are.
+    share_bytes: AtomicUsize,
+    replicas: AtomicUsize,
 }
 
 impl Default for MachineRoom {
     fn default() -> MachineRoom {
         let spare_bytes = [usize::MAX; 2].map(AtomicUsize::new);
-        MachineRoom { is_disk_full: false.into(), spare_bytes, is_memory_full: false.into() }
+        let (is_disk_full, is_memory_full) = Default::default();
+        let (share_bytes, replicas) = (usize::MAX.into(), 1.into());
+        MachineRoom { is_disk_full, spare_bytes, is_memory_full, share_bytes, replicas }
     }
 }
 
@@ -53,11 +58,21 @@ impl Default for MachineRoom {
 const DRAFT_ONE_IN: usize = 4;
 const DRAFT_BYTES_MIN: usize = 8 << 20;
 
+/// The spare memory is divided among the replicas of a process, which may all build a result at once, and so many more
+/// parts: for their clients, and for a second copy of a result.
+const UNUSED_PARTS: usize = 2;
+
 impl Keyspace {
     /// Notes the memory that this process has left, and whether its data must not grow.
     pub fn set_own_memory(&self, spare_bytes: usize, is_full: bool) {
         self.machine.spare_bytes[0].store(spare_bytes, Ordering::Relaxed);
         self.machine.is_memory_full.store(is_full, Ordering::Relaxed);
+    }
+
+    /// Notes by how much its data may grow if those of all `replicas` of this process do.
+    pub fn set_share_of_memory(&self, bytes: usize, replicas: usize) {
+        self.machine.share_bytes.store(bytes, Ordering::Relaxed);
+        self.machine.replicas.store(replicas, Ordering::Relaxed);
     }
 
     /// Notes the least that a follower has left; 0: its data must not grow.
@@ -86,6 +101,14 @@ impl Keyspace {
     pub fn draft_bytes_max(&self) -> usize {
         let spare_bytes = self.own_spare_bytes().min(self.followers_spare_bytes());
         (spare_bytes / DRAFT_ONE_IN).max(DRAFT_BYTES_MIN)
+    }
+
+    /// The memory that the commands of one entry may take for what they build.
+    pub fn result_bytes_max(&self) -> i64 {
+        let spare_bytes = self.own_spare_bytes().min(self.followers_spare_bytes());
+        let parts = self.machine.replicas.load(Ordering::Relaxed) + UNUSED_PARTS;
+        let bytes = (spare_bytes / parts).min(self.machine.share_bytes.load(Ordering::Relaxed));
+        i64::try_from(bytes.max(DRAFT_BYTES_MIN)).unwrap_or(i64::MAX)
     }
 
     /// Notes whether its shard has [`Shortage::Disk`]. Only those who admit commands ask; apply does not.

@@ -5,10 +5,12 @@
 
 use std::ops::Deref;
 
+use resp::Reply;
 use search::Definitions;
 
 use crate::access::{KeyRef, View};
 use crate::access_data;
+use crate::budget::BudgetExceeded;
 use crate::command::{Flags, Spec};
 use crate::events::Event;
 use crate::keyspace::{Keyspace, Observer, Writer};
@@ -62,9 +64,20 @@ impl<'a> Txn<'a> {
     pub(crate) fn begin_command(&mut self, spec: &Spec, is_in_transaction: bool) -> bool {
         let allowance = &self.writer.allowance;
         self.view.budget().begin(allowance.work_max());
-        self.counts_growth = spec.flags.has(Flags::EXPANDS) && allowance.counts_growth();
-        let has_reserve = || is_in_transaction || !spec.flags.has(Flags::DENYOOM);
-        !self.counts_growth || allowance.admits_growth(self.writer.growth, has_reserve())
+        self.counts_growth = false;
+        !spec.flags.has(Flags::EXPANDS) || self.begin_expanding(spec, is_in_transaction)
+    }
+
+    fn begin_expanding(&mut self, spec: &Spec, is_in_transaction: bool) -> bool {
+        let (allowance, growth) = (&self.writer.allowance, self.writer.growth);
+        let may_refuse = spec.flags.has(Flags::DENYOOM);
+        let room = allowance.room(growth).filter(|_| may_refuse);
+        self.counts_growth = allowance.counts_growth() || room.is_some();
+        if let Some(room) = room {
+            let Ok(room) = usize::try_from(room) else { return false };
+            self.view.budget().set_room(room);
+        }
+        allowance.admits_growth(growth, is_in_transaction || !may_refuse)
     }
 
     /// Returns whether the command was within its budget.
@@ -86,9 +99,28 @@ impl<'a> Txn<'a> {
     /// Counts a value that replaces the one at a key.
     fn grow_by_replacing(&mut self, key_ref: KeyRef<'_>, bytes: impl FnOnce() -> usize) {
         if self.counts_growth {
-            let before = self.stored(key_ref).map_or(0, content_bytes);
+            let before = self.stored(key_ref).map_or(0, |packed| self.weight(packed));
             self.grow(|| bytes() as i64 - before as i64);
         }
+    }
+
+    /// What a value counts for in [`Keyspace::growth`].
+    fn weight(&self, packed: &Packed) -> usize {
+        match packed.value() {
+            Value::Int(number) => StringValue::Int(number).len(),
+            Value::Bytes(bytes) => bytes.len(),
+            Value::Hash(hash) => WireWriter::count(|out| hash.encode(out)),
+            Value::Object(object) => object.weight(self.writer.allowance.counts_tables()),
+        }
+    }
+
+    /// Spends the room for padding the string at `key` to this length.
+    pub(crate) fn spend_padding(&self, key: &[u8], len_min: usize) -> Result<(), Reply<'static>> {
+        if !self.budget().has_room(len_min) {
+            let len = self.view.string(key)?.map_or(0, |value| value.len());
+            self.budget().spend_room(len_min.saturating_sub(len))?;
+        }
+        Ok(())
     }
 
     /// Counts a string that is padded to this length.
@@ -132,7 +164,7 @@ impl<'a> Txn<'a> {
         let taken = self.take(self.key_ref(key));
         let existed = taken.is_some();
         if let Some(packed) = taken.as_ref().filter(|_| self.writer.allowance.has_grown()) {
-            self.writer.growth = self.writer.growth.saturating_sub(content_bytes(packed) as i64);
+            self.writer.growth = self.writer.growth.saturating_sub(self.weight(packed) as i64);
         }
         self.discard(taken);
         existed
@@ -188,9 +220,11 @@ impl<'a> Txn<'a> {
         let before = self.view.string(key)?.map_or(0, |value| value.len());
         self.grow_by_padding(before, len_min);
         let now_ms = self.view.now_ms();
-        let result = self.edit_by(key, |data, hashed| {
-            data.string_mut(hashed, len_min, now_ms)
-                .map(|mut string| Some(edit(&mut string, before)))
+        let result = self.view.keyspace.long_work.run(len_min.saturating_sub(before), || {
+            self.edit_by(key, |data, hashed| {
+                data.string_mut(hashed, len_min, now_ms)
+                    .map(|mut string| Some(edit(&mut string, before)))
+            })
         })?;
         Ok(result.expect("the closure above returns Some"))
     }
@@ -247,10 +281,22 @@ impl<'a> Txn<'a> {
         self.put_object(key, data.into_object(), ttl);
     }
 
-    /// The same for an object of any type (RESTORE).
+    /// Creates a sketch. Its empty pages are shared, and take their memory only later.
+    pub(crate) fn put_sketch<T: Data>(
+        &mut self,
+        key: &[u8],
+        sketch: T,
+    ) -> Result<(), BudgetExceeded> {
+        self.budget().spend_room(sketch.content_bytes())?;
+        self.put(key, sketch, Ttl::Clear);
+        Ok(())
+    }
+
+    /// [`Txn::put`] for an object of any type (RESTORE).
     pub(crate) fn put_object(&mut self, key: &[u8], object: Object, ttl: Ttl) {
         let key_ref = self.key_ref(key);
-        self.grow_by_replacing(key_ref, || object.content_bytes());
+        let counts_tables = self.writer.allowance.counts_tables();
+        self.grow_by_replacing(key_ref, || object.weight(counts_tables));
         let context = self.access_context();
         let before = self.change(key_ref, |slot, hashed| slot.put(hashed, object, ttl, context));
         self.discard(before);
@@ -315,12 +361,18 @@ impl<'a> Txn<'a> {
 
     /// Copies a value with its TTL, replacing any value there (COPY). Returns whether `from`
     /// existed.
-    pub fn copy(&mut self, from: KeyRef<'_>, to: KeyRef<'_>) -> bool {
-        let Some(found) = self.view.peek_at(from) else { return false };
+    pub(crate) fn copy(
+        &mut self,
+        from: KeyRef<'_>,
+        to: KeyRef<'_>,
+    ) -> Result<bool, BudgetExceeded> {
+        let Some(found) = self.view.peek_at(from) else { return Ok(false) };
         let packed = found.copied(to.key);
-        self.grow_by_replacing(to, || content_bytes(&packed));
+        let bytes = if self.counts_growth { self.weight(&packed) } else { 0 };
+        self.budget().spend_room(bytes)?;
+        self.grow_by_replacing(to, || bytes);
         self.insert(to, packed);
-        true
+        Ok(true)
     }
 
     /// Empties the command's database (FLUSHDB), and drops its indexes.
@@ -495,16 +547,6 @@ impl<'a> Txn<'a> {
         self.changes += 1;
         self.observer.touched(key_ref.db, held.unit.slot(), key_ref.key);
         result
-    }
-}
-
-/// See [`Data::content_bytes`].
-fn content_bytes(packed: &Packed) -> usize {
-    match packed.value() {
-        Value::Int(number) => StringValue::Int(number).len(),
-        Value::Bytes(bytes) => bytes.len(),
-        Value::Hash(hash) => WireWriter::count(|out| hash.encode(out)),
-        Value::Object(object) => object.content_bytes(),
     }
 }
 

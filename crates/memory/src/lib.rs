@@ -53,12 +53,19 @@ pub enum Account {
     Replies,
     /// Long reads and searches while they run, and their replies until another node has them.
     Work,
+    /// What connections keep between their commands, such as channels. Nobody can wait for its release, so it is in no
+    /// pool.
+    Names,
 }
 
 impl Account {
     /// All of them, each with its name in metrics.
-    pub const ALL: [(Account, &'static str); 3] =
-        [(Account::Requests, "requests"), (Account::Replies, "replies"), (Account::Work, "work")];
+    pub const ALL: [(Account, &'static str); 4] = [
+        (Account::Requests, "requests"),
+        (Account::Replies, "replies"),
+        (Account::Work, "work"),
+        (Account::Names, "names"),
+    ];
 }
 
 /// A replica, whose data share the process.
@@ -89,6 +96,7 @@ pub struct Memory {
     waiting_bytes: AtomicUsize,
     /// When the accounts exceed this, the process is measured again.
     measure_at_bytes: AtomicUsize,
+    table_bytes_max: AtomicUsize,
     clients: Pool,
     work: Pool,
     chunks: Chunks,
@@ -133,6 +141,7 @@ impl Memory {
             reserved_bytes: AtomicUsize::new(0),
             waiting_bytes: AtomicUsize::new(0),
             measure_at_bytes: AtomicUsize::new(UNMEASURED_BYTES_MAX),
+            table_bytes_max: AtomicUsize::new(usize::MAX),
             clients: Pool::new(plan.clients_bytes),
             work: Pool::new(plan.work_bytes),
             chunks: Chunks::default(),
@@ -205,11 +214,18 @@ impl Memory {
         self.measure_at_bytes.store(held + UNMEASURED_BYTES_MAX, Ordering::Relaxed);
         self.clients.set_size(plan.clients_bytes);
         self.work.set_size(plan.work_bytes);
+        self.table_bytes_max.store(plan.table_bytes(), Ordering::Relaxed);
         tenants.iter().for_each(|tenant| tenant.follow(&plan));
         if plan.is_short {
             self.note_pressure();
         }
         plan
+    }
+
+    /// [`Plan::table_bytes`] as of the last measurement.
+    #[inline]
+    pub fn table_bytes_max(&self) -> usize {
+        self.table_bytes_max.load(Ordering::Relaxed)
     }
 
     /// What may still be allocated beyond all reservations.
@@ -243,7 +259,11 @@ impl Memory {
         self.pressure.notified().await;
     }
 
+    /// What will be released.
     fn all_held_bytes(&self) -> usize {
-        self.accounts.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum()
+        [Account::Requests, Account::Replies, Account::Work]
+            .into_iter()
+            .map(|it| self.held_bytes(it))
+            .sum()
     }
 }

@@ -21,6 +21,9 @@ const WORK_ONE_IN: usize = 16;
 const WORK_BYTES_MIN: usize = 8 << 20;
 const CLIENTS_BYTES_MIN_MAX: usize = 64 << 20;
 
+/// The tables of all replicas have this share.
+const TABLES_ONE_IN: usize = 16;
+
 /// The memory that a process should have for replicas with these values of `maxmemory`. Checkpoints and fragmentation
 /// take up to a third of the data.
 pub fn advised_bytes(maxmemory: impl IntoIterator<Item = usize>) -> usize {
@@ -39,6 +42,8 @@ pub struct Plan {
     pub is_short: bool,
     /// By how much the data of each replica may grow, if all do; 0: the process is full.
     pub growth_bytes: usize,
+    /// How many replicas there are; at least 1.
+    pub replicas: usize,
     /// What requests and replies may take without waiting.
     pub clients_bytes: usize,
     /// The same for those that have waited. It is more if the limit exceeds the advice.
@@ -90,11 +95,17 @@ impl Plan {
             spare_bytes,
             is_short,
             growth_bytes: room.min(data_max.saturating_sub(data)) / count,
+            replicas: count,
             clients_bytes: for_clients(spare_bytes.min(spare_of_target)),
             clients_bytes_max: for_clients(spare_bytes),
             work_bytes,
             wanted,
         }
+    }
+
+    /// What each replica may use for a table whose entries it can drop, such as the keys that its clients cache.
+    pub fn table_bytes(&self) -> usize {
+        self.usage.limit_bytes / TABLES_ONE_IN / self.replicas
     }
 
     /// Whether commands that add data have to be refused.

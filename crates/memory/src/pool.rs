@@ -254,6 +254,14 @@ impl Held {
         }
     }
 
+    /// Lets a charge of [`Account::Names`] be so many bytes, if clients may have that much together.
+    pub fn keep(&mut self, bytes: usize) -> Result<(), NoRoom> {
+        let (plan, more) = (self.memory.plan(), bytes.saturating_sub(self.bytes));
+        let all = self.memory.held_bytes(self.account).saturating_add(more);
+        let fits = more == 0 || (more <= plan.spare_bytes && all <= plan.clients_bytes_max);
+        fits.then(|| self.resize(bytes)).ok_or(NoRoom)
+    }
+
     /// Waits until it can be so many bytes in all. Cancel-safe.
     pub async fn grow(&mut self, bytes: usize) -> Result<(), NoRoom> {
         let memory = self.memory.clone();

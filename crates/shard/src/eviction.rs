@@ -3,11 +3,11 @@
 //!
 //! The size of a batch's changes is known only after it has run. So memory may exceed the limit by the requests of the
 //! batches in flight, a few megabytes. Commands that store more than their requests are counted by apply, which refuses
-//! them once the room is used up ([`growth_max`]). Search indexes grow after their writes, so the leader also checks
+//! them once the room is used up ([`growth_limits`]). Search indexes grow after their writes, so the leader also checks
 //! the limit while no client writes ([`must_evict`]).
 
 use base::level;
-use keyspace::entry::EntryWriter;
+use keyspace::entry::{EntryWriter, GrowthLimits};
 use keyspace::{Keyspace, Shortage};
 
 use base::long_work;
@@ -147,11 +147,15 @@ pub(crate) fn room_bytes(settings: &Settings, keyspace: &Keyspace) -> Option<i64
     limit.map(of_setting).into_iter().chain(of_machines.map(|bytes| bytes as i64)).min()
 }
 
-/// The limit of [`Keyspace::growth`] for the next entry.
-pub(crate) fn growth_max(settings: &Settings, keyspace: &Keyspace) -> Option<i64> {
-    let room =
-        room_bytes(settings, keyspace).filter(|_| keyspace.level() >= level::TRANSACTIONS)?;
-    Some(keyspace.growth().saturating_add(room))
+/// The limits of [`Keyspace::growth`] for the next entry.
+pub(crate) fn growth_limits(settings: &Settings, keyspace: &Keyspace) -> GrowthLimits {
+    let (growth, level) = (keyspace.growth(), keyspace.level());
+    let room = room_bytes(settings, keyspace).filter(|_| level >= level::TRANSACTIONS);
+    GrowthLimits {
+        max: room.map(|room| growth.saturating_add(room)),
+        ceiling: (level >= level::HEALTH)
+            .then(|| growth.saturating_add(keyspace.result_bytes_max())),
+    }
 }
 
 #[cfg(test)]

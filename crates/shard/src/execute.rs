@@ -254,11 +254,17 @@ impl Shard {
         debug_assert!(!segment.response.outcome.may_have_run(), "a write is proposed once");
         let mut _place = None;
         if WriteWindow::concerns(&segment.request) {
-            if segment.request.writes.bytes() > self.follower_entry_bytes_max() {
-                segment.response.outcome = Outcome::NoMemory;
+            let mut fits = segment.request.writes.bytes() <= self.follower_entry_bytes_max()
+                && self.has_memory_for_elements(&segment.request);
+            if fits {
+                _place = Box::pin(self.admit_large(sink, &mut segment)).await;
+                // The writes before it may have taken that.
+                fits = self.has_memory_for_elements(&segment.request);
+            }
+            if !fits {
+                (segment.staged, segment.response.outcome) = (None, Outcome::NoMemory);
                 return segment;
             }
-            _place = Box::pin(self.admit_large(sink, &mut segment)).await;
         }
         let (return_to, finished) = sink.promise();
         segment.return_to = Some(return_to);

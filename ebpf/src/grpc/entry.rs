@@ -18,7 +18,7 @@ const HEADER_BYTES: usize = 2 + 4 * 8;
 /// A term and a table of receipts follow the header.
 const FLAG_FENCED: u8 = 2;
 /// Header flags: for each, eight bytes follow the records.
-const FLAGS_OF_TRAILER: u8 = 4 | 8;
+const FLAGS_OF_TRAILER: u8 = 4 | 8 | 32;
 /// [`Records`] follow the header and the fence.
 const FLAG_BATCHES: u8 = 16;
 

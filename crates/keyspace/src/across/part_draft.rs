@@ -84,6 +84,11 @@ impl PartDraft {
         self.draft.effects_bytes()
     }
 
+    /// About the memory that they take when they have run.
+    pub fn effects_memory_bytes(&self) -> usize {
+        self.draft.effects_memory_bytes()
+    }
+
     /// Whether they publish something.
     pub fn has_messages(&self) -> bool {
         self.draft.has_messages()

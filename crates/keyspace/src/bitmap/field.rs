@@ -77,6 +77,7 @@ fn bitfield(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let Some(last) = last_written(&operations) else {
         return values(txn, args[1], &operations);
     };
+    txn.spend_padding(args[1], byte_of(last) + 1)?;
     let replies = txn.edit_string(args[1], byte_of(last) + 1, |string, len_before| {
         let mut changed = false;
         let grown = string.len() > len_before;

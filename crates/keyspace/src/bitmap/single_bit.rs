@@ -59,6 +59,7 @@ fn setbit(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let value = parse_i64(args[3]).and_then(|value| u64::try_from(value).ok());
     let value = value.filter(|value| *value <= 1);
     let value = value.ok_or(Reply::error("ERR bit is not an integer or out of range"))?;
+    txn.spend_padding(args[1], byte_of(offset) + 1)?;
     let before = txn.edit_string(args[1], byte_of(offset) + 1, |string, len_before| {
         let before = bits::field(string.view(), offset, 1);
         bits::set_field(string, offset, 1, value);

@@ -11,7 +11,6 @@ use crate::command::{Arg, ArgKind, Args, Command, Group, Run, Spec};
 use crate::number::{parse_double, parse_i64};
 use crate::psync::Repeat;
 use crate::sketch::{self, EXPANDING, ROW, charged_growth, spend_or_copy};
-use crate::value::Ttl;
 
 pub(super) const BF_ADD: Command = Command {
     spec: Spec {
@@ -92,7 +91,7 @@ fn add(
         let mut filter = Bloom::new(options).ok_or(CANNOT_CREATE)?;
         spend_on_growth(txn.budget(), &filter, items.len())?;
         let replies = add_all(&mut filter, items, txn.budget())?;
-        txn.put(key, filter, Ttl::Clear);
+        txn.put_sketch(key, filter)?;
         return Ok(replies);
     };
     let steps_max = spend_on_growth(txn.budget(), filter, items.len())?;
@@ -108,7 +107,9 @@ fn add(
 /// Spends the layers that so many new items need. Returns the most steps that adding them takes.
 fn spend_on_growth(budget: &Budget, filter: &Bloom, items: usize) -> Result<u64, BudgetExceeded> {
     let (bytes, item_steps) = filter.forecast(items as u64);
-    budget.spend_bytes(charged_growth(filter.bytes(), bytes))?;
+    let charged = charged_growth(filter.bytes(), bytes);
+    budget.spend_bytes(charged)?;
+    budget.spend_room(bytes.saturating_sub(filter.bytes()) as usize - charged)?;
     Ok(item_steps.saturating_mul(items as u64))
 }
 

@@ -12,7 +12,6 @@ use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::parse_i64;
 use crate::psync::Repeat;
 use crate::sketch::{EXPANDING, LayerBytes, ROW, SKETCH_BYTES_MAX, number, part, write_part};
-use crate::value::Ttl;
 use crate::wire::WireReader;
 
 const NOT_FOUND: Reply<'static> = Reply::error("ERR not found");
@@ -75,7 +74,7 @@ fn loadchunk(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         if iterator != 1 {
             return Err(NOT_FOUND);
         }
-        txn.put(key, read_header(part).ok_or(BAD_DATA)?, Ttl::Clear);
+        txn.put_sketch(key, read_header(part).ok_or(BAD_DATA)?)?;
         return Ok(Reply::OK);
     }
     let start = u64::try_from(iterator).ok().and_then(|end| end.checked_sub(part.len() as u64));

@@ -10,7 +10,6 @@ use crate::command::{Arg, ArgKind, Args, Command, Group, Run, Spec};
 use crate::number::{parse_double, parse_i64};
 use crate::psync::Repeat;
 use crate::sketch::{EXPANDING, ROW};
-use crate::value::Ttl;
 
 /// Redis ignores unknown options, but not more arguments than it has options.
 const ARGS_MAX: usize = 7;
@@ -44,7 +43,7 @@ fn reserve(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     if txn.data::<Bloom>(args[1])?.is_some() {
         return Err(Reply::error("ERR item exists"));
     }
-    txn.put(args[1], Bloom::new(&options).ok_or(CANNOT_CREATE)?, Ttl::Clear);
+    txn.put_sketch(args[1], Bloom::new(&options).ok_or(CANNOT_CREATE)?)?;
     Ok(Reply::OK)
 }
 

@@ -214,6 +214,12 @@ impl Spec {
         self.flags.has(Flags::FAST) || self.complexity == "O(1)"
     }
 
+    /// How many of these arguments may be stored as elements: those after the key of a command that adds data.
+    #[inline]
+    pub fn elements(&self, args: &[&[u8]]) -> usize {
+        if self.flags.has(Flags::DENYOOM) { args.len().saturating_sub(2) } else { 0 }
+    }
+
     /// Whether the arity allows `count` arguments, the name included.
     pub fn accepts(&self, count: usize) -> bool {
         let wanted = self.arity.unsigned_abs() as usize;

@@ -9,7 +9,6 @@ use crate::command::{Arg, ArgKind, Args, Command, Group, Run, Spec};
 use crate::number::{ln, parse_double, parse_i64};
 use crate::psync::Repeat;
 use crate::sketch::{EXPANDING, ROW, SKETCH_BYTES_MAX};
-use crate::value::Ttl;
 
 const WIDTH: Reply<'static> = Reply::error("CMS: invalid width");
 const DEPTH: Reply<'static> = Reply::error("CMS: invalid depth");
@@ -88,6 +87,6 @@ fn create(
     if counters > SKETCH_BYTES_MAX / size_of::<u32>() as u64 {
         return Err(Reply::error("CMS: Insufficient memory to create the key"));
     }
-    txn.put(args[1], CountMin::new(width, depth), Ttl::Clear);
+    txn.put_sketch(args[1], CountMin::new(width, depth))?;
     Ok(Reply::OK)
 }

@@ -10,7 +10,6 @@ use crate::command::{Arg, ArgKind, Args, Command, Group, Run, Spec};
 use crate::number::parse_i64;
 use crate::psync::Repeat;
 use crate::sketch::{self, EXPANDING, ROW};
-use crate::value::Ttl;
 
 const COMPLEXITY: &str = "O(N*(K+I)) for N items, K layers, and up to I moved items";
 
@@ -130,7 +129,7 @@ fn add(
     let Some(filter) = txn.data::<Cuckoo>(key)? else {
         let mut filter = Cuckoo::new(parts, 1).ok_or(TOO_LARGE)?;
         let added = filter.add_all(items, only_new, txn.budget())?;
-        txn.put(key, filter, Ttl::Clear);
+        txn.put_sketch(key, filter)?;
         return Ok(added);
     };
     if filter.has_all_layers() {

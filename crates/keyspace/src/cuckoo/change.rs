@@ -11,7 +11,6 @@ use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::parse_i64;
 use crate::psync::Repeat;
 use crate::sketch::{EXPANDING, ROW};
-use crate::value::Ttl;
 
 pub(super) const CF_RESERVE: Command = Command {
     spec: Spec {
@@ -54,7 +53,7 @@ fn reserve(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     if txn.data::<Cuckoo>(args[1])?.is_some() {
         return Err(Reply::error("ERR item exists"));
     }
-    txn.put(args[1], Cuckoo::new(parts, 1).ok_or(TOO_LARGE)?, Ttl::Clear);
+    txn.put_sketch(args[1], Cuckoo::new(parts, 1).ok_or(TOO_LARGE)?)?;
     Ok(Reply::OK)
 }
 

@@ -12,7 +12,6 @@ use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::parse_i64;
 use crate::psync::Repeat;
 use crate::sketch::{EXPANDING, ROW, number, part, write_part};
-use crate::value::Ttl;
 use crate::wire::WireReader;
 
 const BAD_POSITION: Reply<'static> = Reply::error("Invalid position");
@@ -75,7 +74,7 @@ fn loadchunk(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         if exists {
             return Err(Reply::error("ERR item exists"));
         }
-        txn.put(key, read_header(part)?, Ttl::Clear);
+        txn.put_sketch(key, read_header(part)?)?;
         return Ok(Reply::OK);
     }
     let end = u64::try_from(iterator).ok().and_then(|iterator| iterator.checked_sub(1));

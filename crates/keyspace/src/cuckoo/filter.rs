@@ -206,7 +206,9 @@ impl Cuckoo {
         } else if !self.add_by_moving(place, budget, undo)? {
             let Some(bytes) = self.next_layer_bytes() else { return Ok(Err(Full)) };
             let charged = |bytes| charged_growth(undo.bytes, bytes);
-            budget.spend_bytes(charged(self.bytes + bytes) - charged(self.bytes))?;
+            let charged = charged(self.bytes + bytes) - charged(self.bytes);
+            budget.spend_bytes(charged)?;
+            budget.spend_room(bytes as usize - charged)?;
             self.grow().expect("its size was checked");
             self.last_mut().insert(place).expect("a new layer has free slots");
         }

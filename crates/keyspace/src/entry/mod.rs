@@ -35,14 +35,18 @@ const FLAG_WATCHED: u8 = 1;
 /// Header flag: a fence follows the header. From feature level 3 on.
 const FLAG_FENCED: u8 = 2;
 
-/// Header flag: [`EntryReader::growth_max`] follows the records. From feature level 3 on.
+/// Header flag: [`GrowthLimits::max`] follows the records. From feature level 3 on.
 const FLAG_GROWTH_MAX: u8 = 4;
 
 /// Header flag: [`EntryReader::follows`] ends the entry. From feature level 3 on.
 const FLAG_FOLLOWS: u8 = 8;
 
-/// The size of both together.
-const TRAILER_BYTES: usize = 16;
+/// Header flag: [`GrowthLimits::ceiling`] stands before both. From feature level 5 on.
+const FLAG_CEILING: u8 = 32;
+
+/// All three, and their size together.
+const FLAGS_OF_TRAILER: u8 = FLAG_CEILING | FLAG_GROWTH_MAX | FLAG_FOLLOWS;
+const TRAILER_BYTES: usize = 24;
 
 /// Header flag: [`EntryReader::across`] precedes the records. From feature level 3 on.
 const FLAG_ACROSS: u8 = 16;
@@ -192,11 +196,20 @@ impl BadEntry {
     }
 }
 
+/// The values of [`Keyspace::growth`](crate::Keyspace::growth) at which an entry's commands that expand are refused.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GrowthLimits {
+    /// The data would reach `maxmemory`, by the leader's memory. As in Redis, the last command may go beyond it.
+    pub max: Option<i64>,
+    /// The machines of the shard have no more to spare. No command may go beyond it.
+    pub ceiling: Option<i64>,
+}
+
 /// What an entry may have after its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trailer {
-    /// [`EntryReader::growth_max`]
-    pub growth_max: Option<i64>,
+    /// [`EntryReader::growth_limits`]
+    pub growth: GrowthLimits,
     /// [`EntryReader::follows`]
     pub follows: Option<u64>,
 }
@@ -377,14 +390,15 @@ impl EntryWriter {
 
     /// The same with a trailer.
     pub fn finish_with(&mut self, origin: Origin, clock: Clock, trailer: Trailer) -> Bytes {
-        let Trailer { growth_max, follows } = trailer;
+        let Trailer { growth: GrowthLimits { max, ceiling }, follows } = trailer;
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         let flags = flag(self.watched, FLAG_WATCHED)
             | flag(self.fenced, FLAG_FENCED)
             | flag(self.has_across, FLAG_ACROSS)
-            | flag(growth_max.is_some(), FLAG_GROWTH_MAX)
+            | flag(ceiling.is_some(), FLAG_CEILING)
+            | flag(max.is_some(), FLAG_GROWTH_MAX)
             | flag(follows.is_some(), FLAG_FOLLOWS);
-        for number in growth_max.map(i64::cast_unsigned).into_iter().chain(follows) {
+        for number in [ceiling, max].into_iter().flatten().map(i64::cast_unsigned).chain(follows) {
             self.open().reserve_exact(8);
             self.buffer.extend(number.to_le_bytes());
         }
@@ -411,7 +425,7 @@ impl EntryWriter {
 
 /// Where the records end in a payload that this process has finished.
 pub fn records_end(payload: &[u8]) -> usize {
-    payload.len() - (payload[1] & (FLAG_GROWTH_MAX | FLAG_FOLLOWS)).count_ones() as usize * 8
+    payload.len() - (payload[1] & FLAGS_OF_TRAILER).count_ones() as usize * 8
 }
 
 fn put_command(buffer: &mut Vec<u8>, db: u8, args: &[&[u8]]) {
@@ -458,9 +472,7 @@ impl<'a> EntryReader<'a> {
             payload.split_at_checked(HEADER_BYTES).ok_or(BadEntry("shorter than its header"))?;
         let version = if header[1] & FLAG_ACROSS == 0 { header[0] } else { header[0] & !DURABLE };
         check_version(version, VERSION).map_err(BadEntry)?;
-        if header[1] & !(FLAG_WATCHED | FLAG_FENCED | FLAG_GROWTH_MAX | FLAG_FOLLOWS | FLAG_ACROSS)
-            != 0
-        {
+        if header[1] & !(FLAG_WATCHED | FLAG_FENCED | FLAGS_OF_TRAILER | FLAG_ACROSS) != 0 {
             return Err(BadEntry(NEWER));
         }
         let mut records = records;
@@ -473,7 +485,8 @@ impl<'a> EntryReader<'a> {
             Ok(Some(u64::from_le_bytes(*number)))
         };
         let follows = last_number(FLAG_FOLLOWS)?;
-        let growth_max = last_number(FLAG_GROWTH_MAX)?.map(u64::cast_signed);
+        let max = last_number(FLAG_GROWTH_MAX)?.map(u64::cast_signed);
+        let ceiling = last_number(FLAG_CEILING)?.map(u64::cast_signed);
         let mut rest = RecordReader { rest: records };
         let (fence, receipts) = match header[1] & FLAG_FENCED {
             0 => (None, &[][..]),
@@ -489,7 +502,7 @@ impl<'a> EntryReader<'a> {
             clock: Clock { now_ms: number(2), seed: number(3) },
             watched: header[1] & FLAG_WATCHED != 0,
             fence,
-            trailer: Trailer { growth_max, follows },
+            trailer: Trailer { growth: GrowthLimits { max, ceiling }, follows },
             receipts,
             across,
             records: rest.rest,
@@ -517,10 +530,9 @@ impl<'a> EntryReader<'a> {
         self.fence
     }
 
-    /// The [`Keyspace::growth`](crate::Keyspace::growth) at which the data would reach `maxmemory`, by the leader's
-    /// memory.
-    pub fn growth_max(&self) -> Option<i64> {
-        self.trailer.growth_max
+    /// How far its commands may let the data grow.
+    pub fn growth_limits(&self) -> GrowthLimits {
+        self.trailer.growth
     }
 
     /// The [`Keyspace::last_seed`](crate::Keyspace::last_seed) that the leader expects before this entry. If the entry

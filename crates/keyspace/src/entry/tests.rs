@@ -126,17 +126,14 @@ fn records_that_were_taken_can_be_restored() {
     let mut writer = EntryWriter::default();
     writer.take(&mut first);
     assert_eq!((first.records(), first.bytes(), writer.records()), (1, 0, 1));
-    let payload =
-        writer.finish_with(ORIGIN, CLOCK, Trailer { growth_max: Some(-7), follows: Some(3) });
+    let growth = GrowthLimits { max: Some(-7), ceiling: Some(9) };
+    let payload = writer.finish_with(ORIGIN, CLOCK, Trailer { growth, follows: Some(3) });
     let reader = EntryReader::new(&payload).unwrap();
-    assert_eq!((reader.records, reader.growth_max()), (&records[..], Some(-7)));
+    assert_eq!((reader.records, reader.growth_limits()), (&records[..], growth));
     first.restore(&payload);
     assert_eq!((first.records(), first.raw()), (1, &records[..]));
     // It can become a payload again.
-    assert_eq!(
-        first.finish_with(ORIGIN, CLOCK, Trailer { growth_max: Some(-7), follows: Some(3) }),
-        payload
-    );
+    assert_eq!(first.finish_with(ORIGIN, CLOCK, Trailer { growth, follows: Some(3) }), payload);
 }
 
 #[test]

@@ -67,7 +67,7 @@ fn copy(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     if !replace && txn.peek_at(to).is_some() {
         return Ok(Reply::Integer(0));
     }
-    Ok(Reply::Integer(i64::from(txn.copy(from, to))))
+    Ok(Reply::Integer(i64::from(txn.copy(from, to)?)))
 }
 
 /// The database that COPY names; its last DB option is effective.

@@ -15,7 +15,7 @@ use crate::command::{
 };
 use crate::events::{Class, Destination, Events};
 use crate::value::StringValue;
-use crate::zset::{ScoreRange, Zset, store};
+use crate::zset::{ScoreRange, Zset, build, store};
 
 const COMPLEXITY: &str = "O(N+M*log(M)) for N members in the cells around the shape and M within";
 
@@ -230,15 +230,13 @@ fn answer_or_store(txn: &mut Txn<'_>, args: Args<'_>, command: SearchCommand) ->
             (found.member, score)
         })
         .collect();
-    let result = (!pairs.is_empty()).then(|| {
-        pairs.sort_by(|(left, left_score), (right, right_score)| {
-            // Adding 0 turns -0 into 0, so that both are equal.
-            (left_score + 0.0)
-                .total_cmp(&(right_score + 0.0))
-                .then_with(|| left.to_bytes().cmp(&right.to_bytes()))
-        });
-        (pairs.len(), Zset::from_sorted(&pairs, &txn.limits()))
+    pairs.sort_by(|(left, left_score), (right, right_score)| {
+        // Adding 0 turns -0 into 0, so that both are equal.
+        (left_score + 0.0)
+            .total_cmp(&(right_score + 0.0))
+            .then_with(|| left.to_bytes().cmp(&right.to_bytes()))
     });
+    let result = build(txn, &pairs)?;
     Ok(store(txn, key, result))
 }
 

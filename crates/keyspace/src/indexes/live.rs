@@ -256,7 +256,7 @@ impl LiveIndex {
 
     /// The noted keys between two writes; `None`: they are too many, or whole slots.
     fn later_keys(&self, keyspace: &Keyspace) -> Option<LaterKeys> {
-        let _between_writes = keyspace.writer_when_free();
+        let _between_writes = keyspace.writer();
         let notes = self.notes.lock();
         (notes.replaced.is_none() && notes.weight <= BYPASSED_WEIGHT_MAX).then_some(())?;
         let keys: Vec<Box<[u8]>> = notes.changed.keys().cloned().collect();
@@ -295,7 +295,7 @@ impl LiveIndex {
                 self.work_on_slots(keyspace, built, &mut weight_left);
             }
             let Notes { changed, replaced, outdated_bytes, .. } = {
-                let _between_writes = keyspace.writer_when_free();
+                let _between_writes = keyspace.writer();
                 let mut notes = self.notes.lock();
                 let rest = Notes { is_retired: notes.is_retired, ..Notes::default() };
                 std::mem::replace(&mut *notes, rest)

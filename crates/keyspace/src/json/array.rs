@@ -33,7 +33,7 @@ pub(super) const ARRAPPEND: Command = Command {
 };
 
 fn arrappend(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
-    let values = read_values(&args[3..])?;
+    let values = read_values(txn, &args[3..])?;
     let path = path_of_existing(txn, args[1], Some(&args[2]))?;
     let lengths = change_each(txn, args[1], &path, Effect::Resizes(bytes(&values)), |place| {
         let Node::Array(items) = place.node() else { return Ok(None) };
@@ -62,7 +62,7 @@ pub(super) const ARRINSERT: Command = Command {
 
 fn arrinsert(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let index = index(args[3])?;
-    let values = read_values(&args[4..])?;
+    let values = read_values(txn, &args[4..])?;
     let path = path_of_existing(txn, args[1], Some(&args[2]))?;
     let lengths = change_each(txn, args[1], &path, Effect::Resizes(bytes(&values)), |place| {
         let Node::Array(items) = place.node() else { return Ok(None) };
@@ -79,7 +79,8 @@ fn arrinsert(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     Ok(reply_each(&path, lengths, || path.missing(NOT_AN_ARRAY), length))
 }
 
-fn read_values(arguments: &[&[u8]]) -> Result<Vec<Node>, Reply<'static>> {
+fn read_values(txn: &Txn<'_>, arguments: &[&[u8]]) -> Result<Vec<Node>, Reply<'static>> {
+    arguments.iter().try_for_each(|argument| parse::spend_room(txn.budget(), argument))?;
     arguments.iter().map(|argument| parse::value(argument)).collect()
 }
 

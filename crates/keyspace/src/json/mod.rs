@@ -36,6 +36,7 @@ mod toggle;
 
 use resp::Reply;
 
+pub(crate) use self::parse::spend_room;
 use crate::access::View;
 use crate::command::{Arg, ArgKind, Command, Group, Keys, Spec, level};
 use crate::psync::Repeat;

@@ -16,11 +16,11 @@ pub(super) const DEPTH_MAX: usize = 127;
 pub(super) const ITEM_BYTES: usize = 24;
 
 /// An object without fields.
-const OBJECT_BYTES: usize = 96;
+pub(super) const OBJECT_BYTES: usize = 96;
 
 /// A field besides the text of its name and the heap of its value, with 16 for its share of the index or of the name's
 /// allocation.
-const FIELD_BYTES: usize = 56;
+pub(super) const FIELD_BYTES: usize = 56;
 
 /// A JSON value.
 #[derive(Clone, Debug, Default)]

@@ -9,7 +9,8 @@ use resp::Reply;
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 use super::fields::Field;
-use super::node::Node;
+use super::node::{FIELD_BYTES, ITEM_BYTES, Node, OBJECT_BYTES};
+use crate::budget::{Budget, BudgetExceeded};
 use crate::pages::SharedBytes;
 
 /// For arguments that must be text.
@@ -26,6 +27,24 @@ pub(super) fn value(argument: &[u8]) -> Result<Node, Reply<'static>> {
 pub(super) fn whole_value(argument: &[u8]) -> Result<Node, Reply<'static>> {
     let text = str::from_utf8(argument).map_err(|_| NOT_UTF8)?;
     serde_json::from_str(text).map_err(|error| Reply::Error(format!("ERR {error}").into()))
+}
+
+/// Spends the memory that the value of a text will take, before it is read.
+pub(crate) fn spend_room(budget: &Budget, text: &[u8]) -> Result<(), BudgetExceeded> {
+    let (mut bytes, mut is_in_string, mut is_escaped) = (0_usize, false, false);
+    for byte in text {
+        bytes = bytes.saturating_add(match byte {
+            _ if is_in_string => 1,
+            // An array is collected before it is stored.
+            b',' | b'[' => 2 * ITEM_BYTES,
+            b'{' => OBJECT_BYTES,
+            b':' => FIELD_BYTES - ITEM_BYTES,
+            _ => 0,
+        });
+        is_in_string ^= *byte == b'"' && !is_escaped;
+        is_escaped = is_in_string && *byte == b'\\' && !is_escaped;
+    }
+    budget.spend_room(bytes)
 }
 
 impl<'de> Deserialize<'de> for Node {

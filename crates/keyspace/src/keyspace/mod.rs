@@ -4,7 +4,7 @@ mod running;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -131,6 +131,8 @@ pub struct Keyspace {
     map: Box<[AtomicU8]>,
     map_version: AtomicU64,
     last_now_ms: AtomicU64,
+    /// [`Writer::growth`] after the last write, for a leader that closes an entry during the next one.
+    last_growth: AtomicI64,
     /// The key of the tables' hash function, from the first entry's seed. All replicas have the
     /// same, so SCAN cursors stay valid across leaders; clients cannot know it.
     hash_seed: AtomicU64,
@@ -206,6 +208,7 @@ impl Keyspace {
             map: (0..databases).map(AtomicU8::new).collect(),
             map_version: AtomicU64::new(0),
             last_now_ms: AtomicU64::new(0),
+            last_growth: AtomicI64::new(0),
             hash_seed: AtomicU64::new(0),
             lfu: AtomicBool::new(false),
             machine: MachineRoom::default(),
@@ -283,7 +286,7 @@ impl Keyspace {
     }
 
     fn start_pin(self: &Arc<Self>, since: Option<u64>, only: Option<&[u16]>) -> Pin {
-        let mut writer = self.writer.lock();
+        let mut writer = self.writer();
         let meta = Meta {
             last_now_ms: self.last_now_ms(),
             hash_seed: self.hash_seed(),
@@ -317,7 +320,7 @@ impl Keyspace {
     }
 
     fn load(&self, unit: UnitId, mut reader: WireReader<'_>) -> Result<(), Corrupt> {
-        let mut writer = self.writer.lock();
+        let mut writer = self.writer();
         let loaded = if unit == META_UNIT {
             reader.bytes(reader.left()).and_then(|bytes| self.load_meta(&mut writer, bytes))
         } else {
@@ -336,6 +339,7 @@ impl Keyspace {
         self.last_now_ms.store(meta.last_now_ms, Ordering::Relaxed);
         (writer.entry_seed, writer.random) = (meta.entry_seed, meta.random);
         (writer.growth, writer.time_jumps) = (meta.growth, meta.time_jumps);
+        self.last_growth.store(meta.growth, Ordering::Relaxed);
         self.set_limits(meta.limits);
         self.set_configured_limits(meta.configured_limits);
         *self.catalog.lock() = meta.catalog;
@@ -372,7 +376,7 @@ impl Keyspace {
 
     /// Empties every database, before a snapshot is loaded.
     pub fn clear(&self) {
-        let mut writer = self.writer.lock();
+        let mut writer = self.writer();
         *self.catalog.lock() = Arc::default();
         self.follow_definitions(&mut writer, false);
         let mut locks = Locks::all(self);
@@ -383,6 +387,7 @@ impl Keyspace {
         self.hash_seed.store(0, Ordering::Relaxed);
         (writer.entry_seed, writer.random) = (0, 0);
         (writer.growth, writer.time_jumps) = (0, TimeJumps::default());
+        self.last_growth.store(0, Ordering::Relaxed);
         self.set_limits(Limits::initial());
         self.set_configured_limits(ConfiguredLimits::default());
         let identity: Vec<u8> = (0..self.databases()).collect();
@@ -478,7 +483,7 @@ impl Keyspace {
     /// the memory, this is the same on all replicas, so a leader gives its entries a limit for it. Only differences
     /// have a meaning.
     pub fn growth(&self) -> i64 {
-        self.writer.lock().growth
+        self.last_growth.load(Ordering::Relaxed)
     }
 
     /// Sets whether accesses of keys are counted for LFU eviction (`maxmemory-policy *-lfu`).
@@ -527,17 +532,17 @@ impl Keyspace {
 
     /// The seed of the last entry that ran a command. It is unique to that entry.
     pub fn last_seed(&self) -> u64 {
-        self.writer.lock().entry_seed
+        self.writer().entry_seed
     }
 
     /// Sets [`Keyspace::last_seed`] at the end of an entry, whether that ran a command or not.
     pub fn end_entry(&self, seed: u64) {
-        self.writer.lock().enter(Clock { now_ms: 0, seed });
+        self.writer().enter(Clock { now_ms: 0, seed });
     }
 
     /// Held while an entry is applied, so that a draft can begin between two entries.
     pub fn lock_entry(&self) -> MutexGuard<'_, ()> {
-        self.entry.lock()
+        self.long_work.lock(&self.entry)
     }
 
     /// The loaded scripts and function libraries.
@@ -603,11 +608,11 @@ impl Keyspace {
         *self.catalog.lock() = base.catalog();
     }
 
-    /// Gives the commands of a draft `clock`'s random numbers and this much room.
-    pub(crate) fn begin_draft(&self, clock: Clock, room_bytes: Option<i64>) {
-        let mut writer = self.writer.lock();
+    /// Gives the commands of a draft `clock`'s random numbers and this allowance.
+    pub(crate) fn begin_draft(&self, clock: Clock, allowance: Allowance) {
+        let mut writer = self.writer();
         (writer.entry_seed, writer.random) = (clock.seed, clock.seed);
-        (writer.allowance, writer.growth) = (Allowance::of_draft(room_bytes), 0);
+        (writer.allowance, writer.growth) = (allowance, 0);
     }
 
     /// The feature level; a new keyspace understands everything.
@@ -658,12 +663,9 @@ impl Keyspace {
         &self.expiry_progress
     }
 
+    /// Waits for the end of the write that runs, which may take long.
+    #[inline]
     pub(crate) fn writer(&self) -> MutexGuard<'_, Writer> {
-        self.writer.lock()
-    }
-
-    /// The same for another thread than the one that writes, which may take long.
-    pub(crate) fn writer_when_free(&self) -> MutexGuard<'_, Writer> {
         self.long_work.lock(&self.writer)
     }
 

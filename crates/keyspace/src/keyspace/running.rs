@@ -58,7 +58,7 @@ impl Keyspace {
     /// Lets the next writes run at this time, though the log's may be later: they have run on a draft then, and their
     /// keys were locked since. `None`: at their entry's time again.
     pub fn fix_write_time(&self, now_ms: Option<u64>) {
-        self.writer.lock().fixed_now_ms = now_ms;
+        self.writer().fixed_now_ms = now_ms;
     }
 
     /// Returns whether the replies are final.
@@ -128,7 +128,7 @@ impl Keyspace {
         observer: &mut dyn Observer,
         reply: &mut dyn FnMut(Reply<'_>),
     ) {
-        let mut writer = self.writer.lock();
+        let mut writer = self.writer();
         writer.enter(clock);
         self.long_work.run(self.bytes_of_long(calls), || {
             self.run(&mut writer, calls, clock, observer, reply, &mut |_, _| {});
@@ -143,7 +143,7 @@ impl Keyspace {
         observer: &mut dyn Observer,
         run: impl FnOnce(&mut Txn<'_>),
     ) {
-        let mut writer = self.writer.lock();
+        let mut writer = self.writer();
         writer.enter(clock);
         self.long_work.run(self.bytes_of_long(calls), || {
             self.transact(&mut writer, calls, clock, observer, run);
@@ -160,7 +160,7 @@ impl Keyspace {
         reply: &mut dyn FnMut(Reply<'_>),
         record: &mut Vec<u8>,
     ) {
-        let mut writer = self.writer.lock();
+        let mut writer = self.writer();
         writer.enter(clock);
         let now_ms = writer.fixed_now_ms.unwrap_or(clock.now_ms.max(self.last_now_ms()));
         self.long_work.run(self.bytes_of_long(calls), || {
@@ -213,6 +213,7 @@ impl Keyspace {
         let random = txn.random_state().expect(HAS_RANDOM_STATE);
         drop(txn);
         writer.random = random;
+        self.last_growth.store(writer.growth, Ordering::Relaxed);
     }
 
     /// Runs one command of a write.

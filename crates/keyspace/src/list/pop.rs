@@ -45,7 +45,7 @@ const fn row(name: &'static str, summary: &'static str) -> Spec {
         summary,
         arity: -2,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::FAST).and(Flags::COUNTS),
         args: ARGS,
         access: AccessRule::All(KeyAccess::Takes),
         ..Spec::BASE

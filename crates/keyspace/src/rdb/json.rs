@@ -12,5 +12,7 @@ pub(super) fn put(document: &Document, out: &mut Vec<u8>) {
 
 /// Reads a document.
 pub(super) fn read(parts: &mut Parts<'_, '_>) -> Result<Document, Fault> {
-    json::load(&parts.elements()?).ok_or("a JSON document is damaged")
+    let text = parts.elements()?;
+    parts.spend(|budget| json::spend_room(budget, &text))?;
+    json::load(&text).ok_or("a JSON document is damaged")
 }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use super::reader::Reader;
 use super::writer::{put_length, put_string};
 use super::{bloom, countmin, cuckoo, json, kind, tdigest, topk};
+use crate::budget::{Budget, BudgetExceeded};
 use crate::object::{Data, Object};
 use crate::value::Kind;
 use crate::wire::Fault;
@@ -92,10 +93,18 @@ impl<'p> Parts<'_, 'p> {
         self.0.string()
     }
 
-    /// See [`Reader::elements`].
+    /// See [`Reader::text_of_elements`].
     pub(super) fn elements(&mut self) -> Result<Cow<'p, [u8]>, Fault> {
         self.expect(part::STRING)?;
-        self.0.elements()
+        self.0.text_of_elements()
+    }
+
+    /// See [`Reader::spend`].
+    pub(super) fn spend(
+        &mut self,
+        spend: impl FnOnce(&Budget) -> Result<(), BudgetExceeded>,
+    ) -> Result<(), Fault> {
+        self.0.spend(spend)
     }
 
     fn expect(&mut self, kind: u64) -> Result<(), Fault> {

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use super::lzf;
-use crate::budget::{Budget, BudgetExceeded};
+use crate::budget::{Budget, BudgetExceeded, HASH_FIELD_BYTES};
 use crate::string::STRING_BYTES_MAX;
 use crate::wire::Fault;
 
@@ -89,6 +89,10 @@ impl<'p> Reader<'p> {
         })
     }
 
+    fn spend_room(&mut self, bytes: usize) -> Result<(), Fault> {
+        if self.budget.is_some() { self.spend(|budget| budget.spend_room(bytes)) } else { Ok(()) }
+    }
+
     /// The sum of [`Reader::spend_bytes`], also without a budget.
     pub(super) fn spent_bytes(&self) -> usize {
         self.spent_bytes
@@ -163,6 +167,12 @@ impl<'p> Reader<'p> {
 
     /// A string whose elements are each given a place of their own, which takes far more memory.
     pub(super) fn elements(&mut self) -> Result<Cow<'p, [u8]>, Fault> {
+        let bytes = self.text_of_elements()?;
+        self.spend_room(bytes.len() * ELEMENTS_FACTOR).map(|()| bytes)
+    }
+
+    /// The same for a caller that spends the room of the elements itself.
+    pub(super) fn text_of_elements(&mut self) -> Result<Cow<'p, [u8]>, Fault> {
         self.string_times(ELEMENTS_FACTOR)
     }
 
@@ -170,6 +180,7 @@ impl<'p> Reader<'p> {
     fn string_times(&mut self, factor: usize) -> Result<Cow<'p, [u8]>, Fault> {
         let number =
             |number: i64| Cow::Owned(itoa::Buffer::new().format(number).as_bytes().to_vec());
+        self.spend_room(HASH_FIELD_BYTES)?;
         Ok(match self.byte()? {
             STRING_I8 => number(i8::from_le_bytes(self.array()?).into()),
             STRING_I16 => number(i16::from_le_bytes(self.array()?).into()),
@@ -177,7 +188,9 @@ impl<'p> Reader<'p> {
             STRING_LZF => Cow::Owned(self.compressed(factor)?),
             first => {
                 let length = self.length_after(first)?;
-                Cow::Borrowed(self.bytes(length)?)
+                let bytes = self.bytes(length)?;
+                self.spend_room(bytes.len())?;
+                Cow::Borrowed(bytes)
             }
         })
     }
@@ -196,6 +209,7 @@ impl<'p> Reader<'p> {
         // A length that the input cannot have is an error of the payload, not of the budget.
         if lzf::may_reach(input, length) {
             self.spend_bytes(length.saturating_sub(input.len() * EXPANSION_FREE) * factor)?;
+            self.spend_room(length)?;
         }
         lzf::decompress(input, length)
     }

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use super::Set;
 use super::intset::Intset;
 use crate::access::View;
-use crate::budget::{Budget, BudgetExceeded};
+use crate::budget::{Budget, BudgetExceeded, SET_MEMBER_BYTES};
 use crate::limits::{Limit, Limits};
 use crate::listpack::{PASSES_FREE, ScanLimits, ScanSize, spend_for_arguments};
 use crate::number::parse_i64;
@@ -75,7 +75,9 @@ impl Set {
         if steps > 0 && !self.appends(member) {
             budget.spend_work(steps)?;
         }
-        Ok(self.add(member, limits))
+        let is_new = self.add(member, limits);
+        budget.spend_room(if is_new { member.len() + SET_MEMBER_BYTES } else { 0 })?;
+        Ok(is_new)
     }
 
     /// Whether a member goes to the end of an intset, which moves nothing.

@@ -22,7 +22,7 @@ pub(super) const SPOP: Command = Command {
         summary: "Removes random members from a set and returns them.",
         arity: -2,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::FAST).and(Flags::COUNTS),
         args: &[Arg::key("key"), Arg::new("count", ArgKind::Integer).optional()],
         access: AccessRule::All(KeyAccess::Takes),
         events: Events::change(Class::Set, |_| "spop"),

@@ -271,7 +271,7 @@ pub(super) const XAUTOCLAIM: Command = Command {
         summary: "Changes the consumer of idle pending entries, a limited number at a time.",
         arity: -6,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::FAST).and(Flags::COUNTS),
         args: &[
             Arg::key("key"),
             GROUP,

@@ -131,6 +131,7 @@ fn setrange(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     }
     check_length(offset, value.len())?;
     let offset = usize::try_from(offset).expect("the length limit is far below 32 bits");
+    txn.spend_padding(key, offset + value.len())?;
     Ok(Reply::Integer(txn.write_string(key, offset, value)? as i64))
 }
 

@@ -11,7 +11,6 @@ use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::{parse_double, parse_i64};
 use crate::psync::Repeat;
 use crate::sketch::{self, EXPANDING, ROW, spend_or_copy};
-use crate::value::Ttl;
 
 const FLAGS: Flags = Flags::WRITE.and(Flags::DENYOOM);
 
@@ -72,7 +71,7 @@ fn reserve(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         let decay = parse_double(decay).filter(|decay| *decay > 0.0 && *decay <= 1.0);
         shape.decay = decay.ok_or(DECAY)?;
     }
-    txn.put(args[1], TopK::new(shape).ok_or(TOO_LARGE)?, Ttl::Clear);
+    txn.put_sketch(args[1], TopK::new(shape).ok_or(TOO_LARGE)?)?;
     Ok(Reply::OK)
 }
 

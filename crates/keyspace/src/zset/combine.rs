@@ -10,10 +10,10 @@ use std::collections::{HashMap, HashSet};
 use resp::Reply;
 
 use super::Zset;
-use super::range::store;
+use super::range::{build, store};
 use crate::access::{Txn, View};
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
-use crate::budget::{Budget, BudgetExceeded};
+use crate::budget::{Budget, BudgetExceeded, SCRATCH_BYTES};
 use crate::command::level::{Level, redis_8_if};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
@@ -208,10 +208,9 @@ pub(super) const ZDIFFSTORE: Command = Command {
 };
 
 fn combine_store(txn: &mut Txn<'_>, args: Args<'_>, form: Form) -> Answer<'static> {
-    let limits = txn.limits();
     let query = Query::read(txn, &args[2..], Form { stores: true, ..form })?;
-    let pairs = query.run(form.operation);
-    let result = (!pairs.is_empty()).then(|| (pairs.len(), Zset::from_sorted(&pairs, &limits)));
+    txn.budget().spend_room(query.scratch_len(form.operation) * SCRATCH_BYTES)?;
+    let result = build(txn, &query.run(form.operation))?;
     Ok(store(txn, args[1], result))
 }
 
@@ -409,6 +408,18 @@ impl<'v> Query<'v> {
 /// Costs. A union or an intersection cannot skip an input that repeats: it has its own weight, and sums are rounded
 /// after each addition.
 impl Query<'_> {
+    /// How many members [`Query::run`] may keep at once. A union has each in a list and in a table.
+    fn scratch_len(&self, operation: Operation) -> usize {
+        let mut seen = HashSet::new();
+        let distinct = self.inputs.iter().filter(|input| seen.insert(input.address()));
+        let all: usize = distinct.map(|input| input.len).sum();
+        match operation {
+            Operation::Union => 2 * all,
+            Operation::Diff if !self.searches_others() => all,
+            Operation::Diff | Operation::Inter => self.inputs[0].len,
+        }
+    }
+
     fn spend_union(&self, budget: &Budget) -> Result<(), BudgetExceeded> {
         let mut known = HashMap::new();
         self.repeated().try_for_each(|input| {

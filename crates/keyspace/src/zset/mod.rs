@@ -19,7 +19,7 @@ pub(crate) use add::{Options as AddOptions, add_all};
 pub(crate) use bounds::ScoreRange;
 pub(crate) use cost::spend_searches;
 pub(crate) use data::Zset;
-pub(crate) use range::store;
+pub(crate) use range::{build, store};
 
 use crate::command::Command;
 

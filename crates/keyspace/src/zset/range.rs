@@ -8,6 +8,7 @@ use super::Zset;
 use super::bounds::{Bounds, LexRange, ScoreRange};
 use crate::access::{Txn, View};
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
+use crate::budget::{BudgetExceeded, SCRATCH_BYTES, ZSET_MEMBER_BYTES};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
 };
@@ -203,13 +204,24 @@ pub(super) const ZRANGESTORE: Command = Command {
 
 fn zrangestore(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let query = Query::read(&args[3..], Form::Stored)?;
-    let limits = txn.limits();
-    let stored = txn.data::<Zset>(args[2])?.and_then(|zset| {
+    let mut pairs = Vec::new();
+    if let Some(zset) = txn.data::<Zset>(args[2])? {
         let ranks = query.ranks(zset);
-        let pairs: Vec<(StringValue<'_>, f64)> = zset.pairs(ranks, false).collect();
-        (!pairs.is_empty()).then(|| (pairs.len(), Zset::from_sorted(&pairs, &limits)))
-    });
-    Ok(store(txn, args[1], stored))
+        txn.budget().spend_room(ranks.len() * SCRATCH_BYTES)?;
+        pairs.extend(zset.pairs(ranks, false));
+    }
+    let result = build(txn, &pairs)?;
+    Ok(store(txn, args[1], result))
+}
+
+/// Makes the result for [`store`] of pairs that are in order.
+pub(crate) fn build(
+    txn: &Txn<'_>,
+    pairs: &[(StringValue<'_>, f64)],
+) -> Result<Option<(usize, Zset)>, BudgetExceeded> {
+    txn.budget()
+        .spend_room(pairs.iter().map(|(member, _)| member.len() + ZSET_MEMBER_BYTES).sum())?;
+    Ok((!pairs.is_empty()).then(|| (pairs.len(), Zset::from_sorted(pairs, &txn.limits()))))
 }
 
 /// Stores a result at `key`, or deletes the key if there is none. Replies with the number of

@@ -5,12 +5,14 @@
 //! the same for several words, `#N` the words from 0 to N-1, `x:N` a word of N bytes, `V+W` one word of both, and `""`
 //! the empty word.
 
+use keyspace::entry::GrowthLimits;
 use keyspace::{Allowance, Shortage};
 use resp::Reply;
 
 use crate::world::World;
 
 const TOO_LARGE: &str = "ERR the result would be more than 128 MB";
+const NO_ROOM: &str = "OOM a machine has too little memory";
 const TOO_LONG: &str = "ERR the command would keep the shard busy";
 
 const LARGE_RESULTS: &[&str] = &[
@@ -181,30 +183,35 @@ fn a_payload_that_decompresses_too_far_is_refused() {
     }
 }
 
+/// Each makes a value of 100 KB at `d`.
+const EXPANDING: [&str; 16] = [
+    "SETRANGE d 100000 x",
+    "SETBIT d 800000 1",
+    "BITFIELD d SET u8 800000 1",
+    "SET k x:100000 ; BITOP NOT d k",
+    "SET k x:100000 ; COPY k d",
+    "RPUSH k x:100000 ; SORT k ALPHA STORE d",
+    "SADD k x:100000 ; SUNIONSTORE d k",
+    "SADD k x:100000 ; SINTERSTORE d k",
+    "SADD k x:100000 ; SDIFFSTORE d k",
+    "ZADD k 1 x:100000 ; ZUNIONSTORE d 1 k",
+    "ZADD k 1 x:100000 ; ZINTERSTORE d 1 k",
+    "ZADD k 1 x:100000 ; ZDIFFSTORE d 1 k",
+    "ZADD k 1 x:100000 ; ZRANGESTORE d k 0 -1",
+    "GEOADD k 1 1 x:100000 ; GEOSEARCHSTORE d k FROMLONLAT 1 1 BYRADIUS 1 km",
+    "GEOADD k 1 1 x:100000 ; GEORADIUS k 1 1 1 km STORE d",
+    "GEOADD k 1 1 x:100000 1 1 m ; GEORADIUSBYMEMBER k m 1 km STORE d",
+];
+
 #[test]
 fn a_pipeline_of_commands_that_expand_stops_at_the_limit() {
-    let cases = [
-        "SETRANGE d 100000 x",
-        "SETBIT d 800000 1",
-        "BITFIELD d SET u8 800000 1",
-        "SET k x:100000 ; BITOP NOT d k",
-        "SET k x:100000 ; COPY k d",
-        "RPUSH k x:100000 ; SORT k ALPHA STORE d",
-        "SADD k x:100000 ; SUNIONSTORE d k",
-        "SADD k x:100000 ; SINTERSTORE d k",
-        "SADD k x:100000 ; SDIFFSTORE d k",
-        "ZADD k 1 x:100000 ; ZUNIONSTORE d 1 k",
-        "ZADD k 1 x:100000 ; ZINTERSTORE d 1 k",
-        "ZADD k 1 x:100000 ; ZDIFFSTORE d 1 k",
-        "ZADD k 1 x:100000 ; ZRANGESTORE d k 0 -1",
-        "GEOADD k 1 1 x:100000 ; GEOSEARCHSTORE d k FROMLONLAT 1 1 BYRADIUS 1 km",
-        "GEOADD k 1 1 x:100000 ; GEORADIUS k 1 1 1 km STORE d",
-        "GEOADD k 1 1 x:100000 1 1 m ; GEORADIUSBYMEMBER k m 1 km STORE d",
-        "PFADD k #20000 ; PFMERGE d k",
-    ];
+    let cases = EXPANDING.into_iter().chain(["PFADD k #20000 ; PFMERGE d k"]);
     let assert_stops = |world: &mut World, mut args: Vec<Vec<u8>>, case: &str| {
         let destination = args.iter().position(|arg| arg == b"d").expect("a destination");
-        world.keyspace.begin_entry(Some(world.keyspace.growth() + 10_000));
+        world.keyspace.begin_entry(GrowthLimits {
+            max: Some(world.keyspace.growth() + 10_000),
+            ceiling: None,
+        });
         assert_eq!(error(&world.entry(std::slice::from_ref(&args))[0]), None, "{case}");
         args[destination] = b"e".to_vec();
         assert_eq!(world.entry(&[args]), [Shortage::Memory.reply()], "{case}");
@@ -215,6 +222,39 @@ fn a_pipeline_of_commands_that_expand_stops_at_the_limit() {
     }
     let restore = [words("RESTORE d 0"), vec![compressed_payload(0, 400)]].concat();
     assert_stops(&mut World::new(1), restore, "RESTORE");
+}
+
+#[test]
+fn no_result_goes_beyond_the_ceiling() {
+    let of_members = [
+        "SADD k #2000 ; SUNIONSTORE d k",
+        "SADD k #2000 ; ZUNIONSTORE d 1 k",
+        "HSET k #4000 ; COPY k d",
+    ];
+    for case in EXPANDING.into_iter().chain(of_members) {
+        assert_refused(case, NO_ROOM, |world| begin_below_ceiling(world, 50_000));
+        let (mut world, last) = prepared(case);
+        begin_below_ceiling(&mut world, 500_000);
+        assert_eq!(error(&run(&mut world, last)), None, "{case}");
+    }
+    let mut world = World::new(1);
+    begin_below_ceiling(&mut world, 50_000);
+    let restore = [words("RESTORE d 0"), vec![compressed_payload(0, 400)]].concat();
+    assert!(error(&world.entry(&[restore])[0]).is_some_and(|text| text.starts_with(NO_ROOM)));
+}
+
+#[test]
+fn the_results_of_an_entry_share_its_room_unless_they_replace_each_other() {
+    let (mut world, _) = prepared("SADD k #2000 ; PING");
+    begin_below_ceiling(&mut world, 200_000);
+    let stores = ["d", "d", "d", "d", "e", "f"].map(|key| words(&format!("SUNIONSTORE {key} k")));
+    let refused: Vec<bool> = world.entry(&stores).iter().map(|it| error(it).is_some()).collect();
+    assert_eq!(refused, [false, false, false, false, false, true]);
+}
+
+fn begin_below_ceiling(world: &mut World, room: i64) {
+    let ceiling = Some(world.keyspace.growth() + room);
+    world.keyspace.begin_entry(GrowthLimits { max: None, ceiling });
 }
 
 fn assert_refused(case: &str, expected: &str, before: fn(&mut World)) {
@@ -229,7 +269,7 @@ fn assert_refused(case: &str, expected: &str, before: fn(&mut World)) {
 /// Begins an entry and spends all of its work on commands that are refused at once.
 fn use_up_entry(world: &mut World) {
     run(world, "ringfort.limits hash-max-listpack-entries 30000");
-    world.keyspace.begin_entry(None);
+    world.keyspace.begin_entry(GrowthLimits::default());
     let request = words("HSET spent #40000");
     for reply in world.entry(&[request.clone(), request]) {
         assert!(error(&reply).is_some_and(|text| text.starts_with(TOO_LONG)));

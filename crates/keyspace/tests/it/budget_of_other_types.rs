@@ -4,6 +4,7 @@
 //! of a word, and with `#` for the number of the repetition.
 
 use keyspace::Allowance;
+use keyspace::entry::GrowthLimits;
 use resp::Reply;
 
 use crate::world::World;
@@ -131,16 +132,45 @@ fn a_pipeline_of_writes_that_expand_is_refused_at_the_limit() {
     ];
     for (setup, command) in cases {
         let mut world = prepared(setup);
-        world.keyspace.begin_entry(Some(100_000));
+        world.keyspace.begin_entry(GrowthLimits { max: Some(100_000), ceiling: None });
         assert_eq!(error_of(&run(&mut world, command)), "", "{command}");
         assert!(error_of(&run(&mut world, command)).starts_with("OOM"), "{command}");
     }
 }
 
 #[test]
+fn no_sketch_or_document_goes_beyond_the_ceiling() {
+    let cases = [
+        ("SET a b", "BF.RESERVE k 0.01 1000000"),
+        ("SET a b", "BF.INSERT k CAPACITY 1000000 ITEMS a"),
+        ("BF.RESERVE k 0.01 1 EXPANSION 1000000", "BF.MADD k a b"),
+        ("SET a b", "CF.RESERVE k 1000000"),
+        ("CF.RESERVE k 1024 EXPANSION 1024", "CF.INSERT k ITEMS a a a a a"),
+        ("SET a b", "CMS.INITBYDIM k 100000 5"),
+        ("SET a b", "TOPK.RESERVE k 50000"),
+        ("SET a b", "JSON.SET k $ [<{},*1000>1]"),
+        ("JSON.SET k $ []", "JSON.ARRAPPEND k $ <{}_*2000>1"),
+        (ARRAYS, "JSON.SET k $[*] \"<x*1000>\""),
+    ];
+    let limits = GrowthLimits { max: None, ceiling: Some(100_000) };
+    for (setup, command) in cases {
+        let mut world = prepared(setup);
+        world.keyspace.begin_entry(limits);
+        assert_refused(&mut world, command, "OOM");
+    }
+    let mut world = prepared("SET a b");
+    world.keyspace.begin_entry(limits);
+    assert_eq!(
+        error_of(&run(&mut world, r#"JSON.SET k $ "\\\"<{},*1000>""#)),
+        "",
+        "it is only text"
+    );
+}
+
+#[test]
 fn consumers_are_refused_only_far_beyond_the_limit() {
     let mut world = prepared("<XADD_k_*_f_v_;_*100>XGROUP CREATE k g 0 ; XGROUP CREATE k h 0");
-    world.keyspace.begin_entry(Some(1_000 - (128 << 20)));
+    world.keyspace.begin_entry(GrowthLimits { max: Some(1_000 - (128 << 20)), ceiling: None });
     assert_eq!(error_of(&run(&mut world, "XREADGROUP GROUP g c STREAMS k >")), "");
     assert!(error_of(&run(&mut world, "XREADGROUP GROUP h c STREAMS k >")).starts_with("OOM"));
 }
@@ -171,10 +201,10 @@ fn assert_refused(world: &mut World, command: &str, error: &str) {
 fn prepared(commands: &str) -> World {
     let mut world = World::new(1);
     for command in expanded(commands).split(" ; ") {
-        world.keyspace.begin_entry(None);
+        world.keyspace.begin_entry(GrowthLimits::default());
         assert_eq!(error_of(&world.words(command)), "", "{commands}");
     }
-    world.keyspace.begin_entry(None);
+    world.keyspace.begin_entry(GrowthLimits::default());
     world
 }
 

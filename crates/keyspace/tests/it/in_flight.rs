@@ -31,7 +31,7 @@ impl Leader {
     }
 
     fn propose(&mut self, mut writer: EntryWriter) -> Bytes {
-        let trailer = Trailer { growth_max: None, follows: Some(self.seed) };
+        let trailer = Trailer { follows: Some(self.seed), ..Trailer::default() };
         let payload = writer.finish_with(Origin { boot: 0, batch: 0 }, self.clock(), trailer);
         self.seed += 1;
         self.in_flight.0.push(payload.clone());

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::long_work;
-use keyspace::entry::{EntryReader, Record, RecordReader};
+use keyspace::entry::{EntryReader, GrowthLimits, Record, RecordReader};
 use keyspace::{Allowance, Call, Clock, KeyRef, PREFETCH_KEYS_MAX};
 use metrics::Meter;
 use metrics::stats::count;
@@ -109,7 +109,7 @@ impl<'a> Applying<'a> {
     }
 
     /// Sets the time back if the entry is far behind it, and gives the entry's commands their allowance.
-    pub(super) fn begin(&mut self, growth_max: Option<i64>) {
+    pub(super) fn begin(&mut self, growth: GrowthLimits) {
         let Applying { machine, term, clock, changes, .. } = self;
         let keyspace = &machine.keyspace;
         if machine.slots.sets_time_back(keyspace, clock.now_ms) {
@@ -123,7 +123,7 @@ impl<'a> Applying<'a> {
         } else {
             keyspace.pass_time(clock.now_ms);
         }
-        keyspace.begin_entry(growth_max);
+        keyspace.begin_entry(growth);
     }
 
     /// Ends the entry. Fails if a record was not run.

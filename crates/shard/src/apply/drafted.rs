@@ -178,7 +178,7 @@ mod tests {
             let entry = |seed: u64, args: &[&[u8]]| {
                 let mut writer = EntryWriter::default();
                 writer.command(0, args);
-                let trailer = Trailer { growth_max: None, follows: Some(seed - 1) };
+                let trailer = Trailer { follows: Some(seed - 1), ..Trailer::default() };
                 writer.finish_with(
                     Origin { boot: 99, batch: seed },
                     Clock { seed, ..CLOCK },

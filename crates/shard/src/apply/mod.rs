@@ -261,7 +261,8 @@ impl ShardMachine {
         shortened: &Shortened<'_>,
     ) -> Result<(), Unreadable> {
         if let Some(payload) = &self.stage.complete(shortened) {
-            return self.apply_commands(&Committed { payload, ..*entry });
+            // Raft has seen only a short entry.
+            return long_work::run(|| self.apply_commands(&Committed { payload, ..*entry }));
         }
         self.batcher.flights.skipped(EntryReader::new(shortened.rest).map_err(of_entry)?.origin());
         Ok(())
@@ -283,7 +284,7 @@ impl ShardMachine {
         let is_ours = flight.is_some();
         let mut applying =
             Applying::new(self, &reader, (entry.term, entry.index), flight.is_some());
-        applying.begin(reader.growth_max());
+        applying.begin(reader.growth_limits());
         if !reader.across().is_empty() {
             applying.apply_across(entry.payload.slice_ref(reader.across()))?;
         }

@@ -13,10 +13,11 @@ mod window;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::level;
 use base::random::random_u64;
+use base::{level, long_work};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use keyspace::{ELEMENT_BYTES, lookup};
 use raft::{PAYLOAD_BYTES_MAX, ProposeError};
 use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit};
 use tokio::time::timeout;
@@ -27,7 +28,7 @@ pub use self::sizes::stage_small_writes;
 pub(crate) use self::stage::{PART_BYTE, PinnedStage, STAGE_UNIT, Shortened, Stage, without_parts};
 pub use self::window::WriteWindow;
 use crate::execute::ReplySink;
-use crate::request::Segment;
+use crate::request::{Request, Segment};
 use crate::shard::Shard;
 
 /// Interval of the check whether the parts in flight can still be committed.
@@ -70,6 +71,24 @@ impl Shard {
             }
         }
         Some(self.enter_window(bytes).await)
+    }
+
+    /// Whether the replicas can store the arguments of a request as elements, which take far more than short ones have
+    /// in an entry.
+    pub(crate) fn has_memory_for_elements(&self, request: &Request) -> bool {
+        let count_max = self.keyspace.result_bytes_max() as usize / ELEMENT_BYTES;
+        if request.writes.bytes() <= count_max {
+            return true;
+        }
+        let (mut records, mut count) = (request.writes.reader(), 0);
+        long_work::run(|| {
+            while let Ok(Some(record)) = records.next_record() {
+                record.each_command(&mut |_, args| {
+                    count += lookup(args).map_or(0, |command| command.spec.elements(args));
+                });
+            }
+        });
+        count <= count_max
     }
 
     fn has_stage(&self) -> bool {

@@ -240,7 +240,9 @@ fn run_commands(
         if draft.wanted_bytes().is_some() || replies.len() > replies_bytes_max {
             *wanted_bytes = draft.wanted_bytes().unwrap_or(0).saturating_add(replies.len()) as u64;
             return Err(Status::TooLarge);
-        } else if draft.effects_bytes() > STEP_BYTES_MAX.min(spare_bytes) {
+        } else if draft.effects_bytes() > STEP_BYTES_MAX
+            || draft.effects_memory_bytes() > spare_bytes
+        {
             return Err(Status::TooLarge);
         }
         ran.map_err(malformed)?;

@@ -16,7 +16,7 @@ use super::across::{TakenRecords, entry_time, take_records};
 use super::pipeline::Pipeline;
 use super::{Batcher, InFlight, MOVED_BYTES_MIN, Parts, seed};
 use crate::blocked::Listed;
-use crate::eviction::{Evictions, Evictor, growth_max};
+use crate::eviction::{Evictions, Evictor, growth_limits};
 use crate::long_commands::copying;
 use crate::request::{Receipt, Segment};
 use crate::witness;
@@ -209,7 +209,7 @@ impl Closer {
         let last_seed = || self.pipeline.last_seed();
         let follows =
             batch.fence.map(|_| last_seed().unwrap_or_else(|| parts.keyspace.last_seed()));
-        let trailer = Trailer { growth_max: growth_max(&parts.settings, &parts.keyspace), follows };
+        let trailer = Trailer { growth: growth_limits(&parts.settings, &parts.keyspace), follows };
         let payload =
             writer.finish_with(Origin { boot: parts.boot, batch: batch.number }, clock, trailer);
         if follows.is_some() {

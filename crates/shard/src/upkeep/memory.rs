@@ -37,6 +37,7 @@ impl Tenant for ReplicaMemory {
 
     fn follow(&self, plan: &Plan) {
         self.keyspace.set_own_memory(plan.spare_bytes, plan.is_full());
+        self.keyspace.set_share_of_memory(plan.growth_bytes, plan.replicas);
         self.keyspace.set_index_limit(self.index_limit(plan));
         self.witness.set_reply_bytes_max(self.keyspace.draft_bytes_max());
         self.group.get().inspect(|group| group.report_memory(plan.reported_bytes()));

@@ -19,7 +19,7 @@ use resp::Reply;
 use self::cost::{KeyPatterns, LongWeights, Place};
 use crate::access::{Found, Txn, View};
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
-use crate::budget::BudgetExceeded;
+use crate::budget::{BudgetExceeded, SCRATCH_BYTES};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
 };
@@ -90,9 +90,12 @@ fn sort(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         return answer(txn, args[1], &options).map(Reply::into_owned);
     };
     let mut builder = ListBuilder::new(NodeLimit::of(&txn.limits()));
-    let mut count = 0;
+    let (mut count, mut room) = (0, Ok(()));
     let mut push = |value: Option<PatternValue<'_>>| {
-        match value.map_or(StoredString::EMPTY, |value| value.string) {
+        let string = value.map_or(StoredString::EMPTY, |value| value.string);
+        room = room.and_then(|()| txn.budget().spend_room(string.len()));
+        match string {
+            _ if room.is_err() => {}
             StoredString::Int(number) => {
                 builder.push(itoa::Buffer::new().format(number).as_bytes())
             }
@@ -106,6 +109,7 @@ fn sort(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         true => sorted.each_value(txn, &options, push)?,
         false => sorted.values(txn, &options)?.into_iter().for_each(&mut push),
     }
+    room?;
     match builder.finish() {
         Some(list) => txn.put(destination, list, Ttl::Clear),
         None => {
@@ -436,6 +440,9 @@ fn sorted<'v>(
         KeyPatterns::of(options).check_listing(view, &source)?;
     }
     let range = options.range(source.len());
+    let kept =
+        if options.unsorted && options.destination.is_none() { range.len() } else { source.len() };
+    view.budget().spend_room(kept * SCRATCH_BYTES)?;
     // The order of a set is arbitrary. What is stored, or returned to a script, must not depend on
     // it.
     let for_store = matches!(source, Source::Set(_))

@@ -26,6 +26,7 @@ use smallvec::SmallVec;
 
 use crate::access::{KeyRef, View};
 use crate::across::Remote;
+use crate::budget::{Allowance, ELEMENT_BYTES};
 use crate::command::{Flags, lookup};
 use crate::entry::{Effects, EntriesInFlight};
 use crate::generic::{has_key_patterns, pattern_keys};
@@ -64,6 +65,8 @@ pub(crate) struct Draft {
     new_replies_bytes: usize,
     now_ms: u64,
     effects: Effects,
+    /// The arguments of the effects that may have become elements.
+    elements: usize,
     changed: ChangedKeys,
     /// Whether the draft began with entries in flight.
     is_ahead: bool,
@@ -130,6 +133,7 @@ impl Draft {
             new_replies_bytes: 0,
             now_ms: 0,
             effects: Effects::default(),
+            elements: 0,
             changed: ChangedKeys::default(),
             is_ahead: false,
             must_wait: false,
@@ -161,9 +165,10 @@ impl Draft {
                 self.base.last_seed()
             }
         };
-        self.overlay.begin_draft(clock, room_bytes);
+        self.overlay
+            .begin_draft(clock, Allowance::of_draft(room_bytes, self.base.result_bytes_max()));
         self.now_ms = clock.now_ms.max(self.overlay.last_now_ms());
-        self.effects = Effects::after(after);
+        (self.effects, self.elements) = (Effects::after(after), 0);
         (self.has_flushed_scripts, self.changed.has_messages) = (false, false);
         if let Some(remote) = &mut self.remote {
             (remote.random, remote.has_libraries) = (clock.seed, false);
@@ -242,6 +247,11 @@ impl Draft {
     /// Size of the effects so far.
     pub(crate) fn effects_bytes(&self) -> usize {
         self.shards_state().map_or(self.effects.bytes(), |shards| shards.effects_bytes)
+    }
+
+    /// About the memory that they take when they have run.
+    pub(crate) fn effects_memory_bytes(&self) -> usize {
+        self.effects.bytes() + self.elements * ELEMENT_BYTES
     }
 
     /// Whether the effects publish something.
@@ -325,7 +335,7 @@ impl Draft {
         let spec = &call.command.spec;
         let by_patterns = has_key_patterns(call);
         self.must_wait |= self.is_ahead && (by_patterns || spec.flags.has(Flags::KEYLESS_DATA));
-        if self.effects.bytes() > self.effects_bytes_max {
+        if self.effects_memory_bytes() > self.effects_bytes_max {
             self.interrupt_for(Shortage::Memory);
         }
         if self.must_wait {
@@ -399,6 +409,7 @@ impl Draft {
             self.effects.push(call.db, &[b"ringfort.draw", state.as_bytes()]);
         }
         self.effects.push(call.db, call.args);
+        self.elements += call.command.spec.elements(call.args);
     }
 
     /// Copies a key to the overlay, unless that was done before.
