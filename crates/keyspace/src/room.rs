@@ -41,8 +41,13 @@ const SHARED_BYTES_MIN: usize = 32 << 10;
 /// What an element takes in the tables and replies of a command with [`Flags::COPIES`], beside its bytes.
 const COPIED_ELEMENT_BYTES: usize = 128;
 
-/// A read that cannot tell what it needs asks for this many times what it had.
+/// A read that cannot tell what it needs asks for this many times what it had, but for at most twice that and so many
+/// bytes.
 const GROWTH: usize = 8;
+const GROWTH_BYTES: usize = 64 << 20;
+
+/// A coordinator reserves this many times what a leader asks for to export a key.
+const EXPORT_COPIES: usize = 3;
 
 /// A smaller key counts with its size for [`Keyspace::reply_bytes`], instead of being read.
 const UNREAD_BYTES_MAX: usize = 512;
@@ -125,7 +130,11 @@ impl<'r> Taken<'r> {
         let Some(room) = self.room else { return true };
         self.bytes.set(self.bytes.get() + bytes);
         if self.bytes.get() > room.bytes {
-            self.stop(Lack::Reply(self.bytes.get().max(room.bytes.saturating_mul(GROWTH))));
+            // No client's node should reserve a guess. It learns the size once the reply exists.
+            let most = room.bytes.saturating_mul(2).saturating_add(GROWTH_BYTES);
+            self.stop(Lack::Work(
+                self.bytes.get().max(room.bytes.saturating_mul(GROWTH).min(most)),
+            ));
         }
         self.lack.get().is_none()
     }
@@ -142,7 +151,7 @@ impl<'r> Taken<'r> {
 
     /// Corrects what a reply needs that had room for only so many of its `count` elements.
     pub(crate) fn expect(&self, pushed: usize, count: usize) {
-        if let (Some(Lack::Reply(_)), Some(room)) = (self.lack.get(), self.room) {
+        if let (Some(Lack::Reply(_) | Lack::Work(_)), Some(room)) = (self.lack.get(), self.room) {
             let all = (room.bytes / pushed.max(1) + 1).saturating_mul(count).max(self.bytes.get());
             self.lack.set(Some(Lack::Reply(all.saturating_add(all / 8))));
         }
@@ -231,6 +240,12 @@ impl View<'_> {
             self.taken.stop(Lack::Reply(taken.get() + bytes + bytes / 8));
         }
         self.taken.take(bytes)
+    }
+
+    /// The same for an exported key of `len` bytes, on which a coordinator will run a command.
+    pub(crate) fn may_export(&self, found: Found<'_>, len: usize) -> bool {
+        let used = found.packed().heap_bytes() + self.elements(found) * COPIED_ELEMENT_BYTES;
+        self.may_copy(len + used / EXPORT_COPIES)
     }
 
     #[inline(never)]

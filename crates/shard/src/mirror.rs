@@ -50,10 +50,19 @@ impl Mirror {
             && across.blocks_except(Mode::Read, &Scope::Keys(keys.to_vec()), &[self.batch])
     }
 
-    /// [`PartDraft::run`]
-    pub fn run(&mut self, db: u8, args: Args<'_>, out: &mut Vec<u8>) -> Result<(), &'static str> {
+    /// [`PartDraft::run`]; `false`: `out` would exceed about `bytes_max`.
+    pub fn run(
+        &mut self,
+        (db, args): (u8, Args<'_>),
+        bytes_max: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, &'static str> {
         let draft = self.draft.as_mut().expect("it has not been dropped");
-        without_lookups(|| draft.run(db, args, out))
+        draft.limit_replies(bytes_max);
+        match without_lookups(|| draft.run(db, args, out)) {
+            Err(_) if draft.wanted_bytes().is_some() => Ok(false),
+            ran => ran.map(|()| true),
+        }
     }
 }
 

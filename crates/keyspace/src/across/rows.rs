@@ -29,7 +29,6 @@ const EXPORT: Command = Command {
         arity: 3,
         keys: Keys::FIRST,
         args: &[Arg::key("key"), Arg::new("bytes", ArgKind::Integer)],
-        flags: READ.flags.and(Flags::COPIES),
         ..READ
     },
     run: Run::Read(export),
@@ -37,7 +36,9 @@ const EXPORT: Command = Command {
 
 fn export<'v>(view: &'v View<'_>, args: Args<'_>) -> Reply<'v> {
     let Some(found) = view.find(args[1]) else { return Reply::Null };
-    match parse_cursor(args[2]).is_some_and(|max| encoded_len(found.packed()) as u64 <= max) {
+    let len = encoded_len(found.packed());
+    match parse_cursor(args[2]).is_some_and(|max| len as u64 <= max) {
+        true if !view.may_export(found, len) => Reply::Null,
         true => Reply::Bulk(encode_one_key(found.packed()).into()),
         false => Reply::error("ERR the key is too large"),
     }

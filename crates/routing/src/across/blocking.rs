@@ -195,7 +195,10 @@ impl<S: ReplySink> Pop<'_, S> {
         let rehearse = |shard| {
             let replica = router.siblings.replica(shard).filter(|replica| replica.can_mirror())?;
             let (clock, mut reply) = (Clock { now_ms: replica.now_ms(), seed: 1 }, Vec::new());
-            replica.mirror(router.next_batch_id(), clock).run(self.db, &words, &mut reply).ok()?;
+            replica
+                .mirror(router.next_batch_id(), clock)
+                .run((self.db, &words), usize::MAX, &mut reply)
+                .ok()?;
             decode_replies(&reply)?.pop()
         };
         // A shard lacks the streams of the others. The line of a group that is really missing wakes its clients.

@@ -63,7 +63,7 @@ impl Predictor {
         Predictor { home, mirrors: Mutex::default(), state: Mutex::default() }
     }
 
-    /// The replies to parts; `None`: their leaders have to be asked first, and nothing has run. `are_locked`: they
+    /// The replies to parts; `None`: their leaders have to be asked first, and nothing has changed. `are_locked`: they
     /// have just been, and the mirrors have caught up.
     pub(super) fn predict(
         &self,
@@ -74,7 +74,12 @@ impl Predictor {
         let (mut mirrors, mut args) = (self.mirrors.lock(), ArgVec::new());
         let (mut records, mut reach) = (parts.reader(), Reach::default());
         let mut routes = SmallVec::<[(u32, usize); 4]>::new();
+        // Long reads are left to the leaders, since their replies need a reservation.
+        let mut bytes_max = BYTES_MAX;
         while let Some(db) = records.next_command(&mut args) {
+            if keyspace::lookup(&args).is_none_or(|command| command.run.writes()) {
+                bytes_max = usize::MAX;
+            }
             let first = reach.keys.len();
             reach.add_command(&args);
             let keys = &reach.keys[first..];
@@ -90,8 +95,9 @@ impl Predictor {
         let (mut records, mut replies, mut first) = (parts.reader(), Vec::new(), 0);
         for (shard, end) in routes {
             let (db, before) = (records.next_command(&mut args)?, replies.len());
-            let ran = mirrors.get_mut(&shard)?.run(db, &args, &mut replies);
-            ran.expect("the runner makes valid parts, and a mirror has its leader's databases");
+            let ran = mirrors.get_mut(&shard)?.run((db, &args), bytes_max, &mut replies);
+            ran.expect("the runner makes valid parts, and a mirror has its leader's databases")
+                .then_some(())?;
             let State { unverified, member, .. } = &mut *self.state.lock();
             let predicted = unverified.entry(shard).or_default();
             predicted.commands.command(db, &args);

@@ -62,7 +62,9 @@ impl Router {
         member: &mut Member,
     ) -> Result<Held, Denial> {
         let (memory, wanted) = (self.shard.memory(), std::mem::take(&mut member.wanted));
-        let share_max = memory.obtainable_bytes() / COPIES / wanted.len().max(1);
+        // Room beyond what was asked for may take half of all. Other shards may ask next.
+        let share_max =
+            memory.obtainable_bytes() / 2 / COPIES / (wanted.len() + member.room.len()).max(1);
         for (shard, bytes) in wanted {
             let room = member.room.entry(shard).or_default();
             // With this room it was the leader that lacked the memory.
