@@ -4,6 +4,7 @@ mod clients;
 mod full;
 mod long_replies;
 mod machines;
+mod scripts;
 mod searches;
 
 use compat_tests::client::Client;

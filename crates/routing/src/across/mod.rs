@@ -37,16 +37,17 @@ use std::time::Duration;
 
 use base::Supervisor;
 use keyspace::entry::Record;
+use keyspace::script::KillFlag;
 use memory::{Held, NoRoom};
 use metrics::stats::count;
 use proto::transaction::step::Action;
 use proto::transaction::{Answer, Step};
 use resp::Reply;
 use shard::{
-    Outcome, Part, ReplySink, Request, Segment, TaskReplySink, UnknownCause, Watch, WatchFlag,
-    lost_segment,
+    Hangups, Outcome, Part, ReplySink, Request, Segment, TaskReplySink, UnknownCause, Watch,
+    WatchFlag, lost_segment,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 pub use self::hold::HoldError;
 pub(crate) use self::steps::encoded;
@@ -171,9 +172,7 @@ impl Router {
             if sink.has_hung_up().await {
                 return Ok(Ok(fail(member, Outcome::Unavailable, Reply::error(HUNG_UP))));
             }
-            let shards = queue::shards_of(&member, self);
-            let Some((returned, verdict)) = self.batches.queue.submit(member, shards, begun).await
-            else {
+            let Some((returned, verdict)) = self.run_in_batch(sink, member, begun).await else {
                 return Ok(Ok(lost_segment()));
             };
             member = returned;
@@ -192,6 +191,7 @@ impl Router {
                 Verdict::Apart => member.is_alone = true,
                 Verdict::Cramped => {
                     *held = None;
+                    member.segment.iter_mut().for_each(|segment| segment.response.clear_replies());
                     match self.raise_room(sink, &mut member).await {
                         Ok(raised) => *held = Some(raised),
                         Err(Denial::HungUp) => {}
@@ -209,6 +209,26 @@ impl Router {
                 Verdict::Troubled(shard, status) => {
                     return Err((member, Trouble { shard, status }));
                 }
+            }
+        }
+    }
+
+    /// Lets a member run in one batch. Its script ends if its client leaves meanwhile.
+    async fn run_in_batch(
+        &self,
+        sink: &impl ReplySink,
+        mut member: Member,
+        begun: Instant,
+    ) -> Option<(Member, Verdict)> {
+        member.is_abandoned = member.planned.is_none().then(KillFlag::default);
+        let (is_abandoned, shards) = (member.is_abandoned.clone(), queue::shards_of(&member, self));
+        let mut verdict = std::pin::pin!(self.batches.queue.submit(member, shards, begun));
+        let Some(is_abandoned) = is_abandoned else { return verdict.await };
+        loop {
+            match timeout(Hangups::LONG_WAIT, &mut verdict).await {
+                Ok(verdict) => return verdict,
+                Err(_) if sink.has_hung_up().await => is_abandoned.set(),
+                Err(_) => {}
             }
         }
     }

@@ -11,6 +11,7 @@ use keyspace::Clock;
 use keyspace::Published;
 use keyspace::across::{KeyId, Reach, ShardsState};
 use keyspace::entry::EntryWriter;
+use keyspace::script::KillFlag;
 use proto::transaction::{KeepAlive, Status};
 use resp::{Reply, Value};
 use shard::{Predict, Ran, Runner, RunnerEvent, Segment, TaskReplySink, each_key};
@@ -20,6 +21,7 @@ use super::attempt::Attempt;
 use super::trouble::Trouble;
 use super::{TOO_MANY_BYTES, TOO_MANY_KEYS};
 use crate::batches::{Member, Verdict};
+use crate::execute::HUNG_UP;
 use crate::router::Router;
 
 /// Interval of the checks of a member that takes long: whether it is killed, and whether its predictions are right. It
@@ -160,6 +162,9 @@ impl Script<'_, '_> {
 
     /// For a member that has run for a while, or of a pipeline: its present script.
     async fn check(&mut self, ran_for: Duration, may_divide: bool) -> Result<(), Stop> {
+        if self.member.is_abandoned.as_ref().is_some_and(KillFlag::is_set) {
+            return Err(Stop::Member(self.index, Verdict::Killed(Reply::error(HUNG_UP))));
+        }
         if ran_for >= SHARING_MAX && (may_divide || self.has_company) {
             return Err(Stop::Member(self.index, Verdict::Apart));
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use keyspace::across::{KeyId, Reach};
 use keyspace::command::Flags;
+use keyspace::script::KillFlag;
 use keyspace::{Run, inner_command};
 use proto::transaction::{Key, Status, Watched};
 use resp::Reply;
@@ -39,6 +40,8 @@ pub(crate) struct Member {
     /// By shard: the room for its replies beyond the usual one, and what its last attempt has asked for.
     pub(crate) room: BTreeMap<u32, usize>,
     pub(crate) wanted: BTreeMap<u32, usize>,
+    /// For one that needs a runner: set when its client has left.
+    pub(crate) is_abandoned: Option<KillFlag>,
     was_mispredicted: bool,
     setbacks: u32,
     conflicts: u32,
@@ -109,6 +112,7 @@ impl Member {
             is_unpredictable: false,
             room: BTreeMap::new(),
             wanted: BTreeMap::new(),
+            is_abandoned: None,
             was_mispredicted: false,
             setbacks: 0,
             conflicts: 0,

@@ -13,7 +13,7 @@ use super::queue::Queue;
 use super::taking::Selection;
 use super::{Batch, Batcher, Contents, Parts, seed};
 use crate::clock::shard_ms;
-use crate::request::{Deliveries, Outcome, Segment};
+use crate::request::{Deliveries, Hangups, Outcome, Segment};
 use crate::scripts::{Drafted, Job, Scripts};
 
 /// Interval of the checks while scripts run: whether other clients wait for too long, and whether
@@ -129,7 +129,7 @@ pub(super) async fn run(
 }
 
 /// Waits for scripts. After `busy-reply-threshold`, the segments that wait behind them are
-/// answered with BUSY. Kills the scripts if this node stops leading.
+/// answered with BUSY. Kills the scripts if this node stops leading, and a long one if its client has left.
 async fn wait(
     mut running: oneshot::Receiver<Drafted>,
     scripts: &Scripts,
@@ -156,6 +156,8 @@ async fn wait(
         }
         if !group.leads() {
             scripts.kill();
+        } else if since.elapsed() >= Hangups::LONG_WAIT {
+            scripts.kill_if_abandoned();
         }
     }
 }

@@ -56,6 +56,34 @@ impl SegmentReceiver {
             SegmentReceiver::Task(answer) => only_reads && answer.is_closed(),
         }
     }
+
+    /// Its client, for another thread than the one that has the segment.
+    pub(crate) fn caller(&self) -> Option<Caller> {
+        match self {
+            SegmentReceiver::Connection { inbox, index } => {
+                Some(Caller::Here(inbox.clone(), *index))
+            }
+            SegmentReceiver::Request { hangups, id, .. } => {
+                Some(Caller::Elsewhere(hangups.clone(), *id))
+            }
+            SegmentReceiver::Task(_) => None,
+        }
+    }
+}
+
+/// The client of a segment that has not been delivered yet.
+pub(crate) enum Caller {
+    Here(Arc<Inbox>, usize),
+    Elsewhere(Arc<Hangups>, u64),
+}
+
+impl Caller {
+    pub(crate) fn has_hung_up(&self) -> bool {
+        match self {
+            Caller::Here(inbox, index) => inbox.hangups.contains(*index as u64),
+            Caller::Elsewhere(hangups, id) => hangups.contains(*id),
+        }
+    }
 }
 
 /// Finished segments for one I/O thread.

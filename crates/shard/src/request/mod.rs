@@ -28,7 +28,7 @@ use keyspace::entry::{EntryWriter, Record, RequestId};
 use resp::{ArgVec, Protocol, Reply};
 
 pub use self::beyond_memory::BeyondMemory;
-pub(crate) use self::delivery::Deliveries;
+pub(crate) use self::delivery::{Caller, Deliveries};
 pub use self::delivery::{Inbox, SegmentReceiver};
 pub use self::hangups::Hangups;
 pub(crate) use self::message::decode_request;

@@ -16,8 +16,7 @@ use transaction::Mode;
 use super::touched::Touched;
 use crate::across::Across;
 use crate::eviction::{room_bytes, shortage};
-use crate::request::Request;
-use crate::request::{Outcome, ScriptUser};
+use crate::request::{Caller, Outcome, Request, ScriptUser};
 use crate::slots::{SlotState, Slots};
 use metrics::report;
 use settings::Settings;
@@ -87,6 +86,8 @@ pub(crate) struct ShardScriptHost {
     pub(super) touched: Touched,
     /// Scripts and other commands of clients that have started.
     started: AtomicU64,
+    /// The client whose request runs. While this is locked, no other request begins.
+    pub(super) caller: Mutex<Option<Caller>>,
     /// Why the last script could not go on, and what its command reached.
     interruption: Mutex<Option<(Outcome, Reach)>>,
     /// For scripts across shards, which do not use this node's data.
@@ -114,6 +115,7 @@ impl ShardScriptHost {
             across,
             touched: Touched::default(),
             started: AtomicU64::new(0),
+            caller: Mutex::default(),
             interruption,
             shards,
         }

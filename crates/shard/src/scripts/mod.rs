@@ -30,7 +30,7 @@ pub(crate) use self::host::ShardScriptHost;
 pub use self::host::{ClusterRules, ScriptServer};
 pub use self::runner::{Predict, Ran, Runner, RunnerEvent};
 use self::threads::Tenant;
-use crate::request::Segment;
+use crate::request::{Caller, Segment};
 
 /// Transactions across shards do not wait for a script that has run for this long: they keep keys of other shards
 /// locked.
@@ -196,6 +196,14 @@ impl Scripts {
     /// Kills the running script.
     pub(crate) fn kill(&self) {
         self.keyspace.kill_script();
+    }
+
+    /// Kills it if its client has left.
+    pub(crate) fn kill_if_abandoned(&self) {
+        let caller = self.host.caller.lock();
+        if caller.as_ref().is_some_and(Caller::has_hung_up) {
+            self.kill();
+        }
     }
 
     /// Sends messages that scripts published, after their effects were applied.

@@ -12,7 +12,7 @@ use resp::Reply;
 use super::host::ShardScriptHost;
 use super::{Drafted, Job};
 use crate::interpreter::{self, OnReply, ReadStore, Store};
-use crate::request::{Outcome, Request, RunAs, Segment};
+use crate::request::{Outcome, Request, RunAs, Segment, SegmentReceiver};
 
 /// Reply to a killed script, and to everything in the same segment. It begins as in Redis.
 pub(super) const KILLED: Reply<'static> = Reply::error(
@@ -102,12 +102,13 @@ pub(super) fn run(
 /// Runs a segment's request on the engine's draft. `false`: the draft cannot be used.
 pub(super) fn run_request(
     engine: &mut Engine,
-    Segment { request, response, .. }: &mut Segment,
+    Segment { request, response, return_to, .. }: &mut Segment,
     term: u64,
     host: &ShardScriptHost,
     meter: &mut Meter,
 ) -> bool {
     response.clear_replies();
+    *host.caller.lock() = return_to.as_ref().and_then(SegmentReceiver::caller);
     host.set_user(request.scripts().and_then(|RunAs(user)| user.clone()));
     let mut draft =
         Draft { engine, host, request, writes: request.writes.reader(), term, replies: (0, 0) };
