@@ -59,8 +59,13 @@ impl Router {
         let has_left = |watch: &Watch| {
             let has_new_leader = self.placement(watch.shard).epoch.term > watch.term
                 && self.leader_of(watch.shard).is_some();
+            // This runs before each read of its client, which may watch many keys.
+            let topology = self.topology();
+            let may_have_moved = topology.migration().is_some()
+                || watch.placed_in.is_none_or(|placed_in| placed_in.topology != topology.epoch());
+            let has_moved = |(_, key): &WatchedKey| self.owner(slot_of(key)) != watch.shard;
             (has_new_leader && watch.shadow.is_none())
-                || watch.keys.iter().any(|(_, key)| self.owner(slot_of(key)) != watch.shard)
+                || (may_have_moved && watch.keys.iter().any(has_moved))
         };
         let (mut topology, mut leaders) = (self.meta.topology.changes(), self.leaders.changes());
         while watches.iter().any(|watch| watch.is_lost) || !watches.iter().any(has_left) {
