@@ -4,6 +4,17 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use super::{Client, Clients};
 
+/// A name is stored about twice: at its connection, and in the table that finds its client.
+const COPIES: usize = 2;
+
+/// What its places in both take beside that.
+const NAME_BYTES: usize = 384;
+
+/// The memory that a kept name takes.
+pub fn name_bytes(name: &[u8]) -> usize {
+    COPIES * name.len() + NAME_BYTES
+}
+
 /// One of a client's buffers.
 #[derive(Clone, Copy)]
 pub enum Buffer {
@@ -15,12 +26,14 @@ pub enum Buffer {
     Queued,
     /// Replies that it has not read. Other clients may share them.
     Output,
+    /// Its channels, watched keys and other names.
+    Names,
 }
 
 /// See the module's documentation. Only its connection changes it.
 #[derive(Default)]
 pub struct Buffers {
-    bytes: [AtomicUsize; 4],
+    bytes: [AtomicUsize; 5],
     /// Unix time in milliseconds since when the connection waits for its client; 0: it does not.
     stalled_since_ms: AtomicU64,
 }
@@ -63,7 +76,8 @@ impl Client {
 
     /// All its buffers.
     pub fn buffered_bytes(&self) -> usize {
-        self.input_bytes() + self.buffers.bytes(Buffer::Queued) + self.output_bytes()
+        let kept = self.buffers.bytes(Buffer::Queued) + self.buffers.bytes(Buffer::Names);
+        self.input_bytes() + kept + self.output_bytes()
     }
 }
 

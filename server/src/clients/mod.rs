@@ -27,7 +27,7 @@ use shard::{Ticket, UserName};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-pub use self::buffers::{Buffer, Buffers};
+pub use self::buffers::{Buffer, Buffers, name_bytes};
 pub use self::ids::ClientIds;
 pub use self::mailbox::{INVALIDATE, Mailbox, Message};
 pub use self::pause::{Pause, Paused};
@@ -155,6 +155,12 @@ impl Client {
     /// The names that it set.
     pub fn names(&self) -> ClientNames {
         self.names.lock().clone()
+    }
+
+    /// Their length together.
+    pub fn names_len(&self) -> usize {
+        let ClientNames { name, lib_name, lib_ver } = &*self.names.lock();
+        name.len() + lib_name.len() + lib_ver.len()
     }
 
     /// Its user.

@@ -176,7 +176,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             since: "7.2.0",
             summary: "Sets the name or version of the client's library.",
             arity: 4,
-            flags: OWN,
+            flags: OWN.and(Flags::KEEPS_NAMES),
             args: &[Arg::new(
                 "attr",
                 ArgKind::OneOf(&[
@@ -195,7 +195,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             since: "2.6.9",
             summary: "Names the connection.",
             arity: 3,
-            flags: OWN,
+            flags: OWN.and(Flags::KEEPS_NAMES),
             args: &[Arg::new("connection-name", ArgKind::String)],
             tips: EVERY_NODE,
             ..BASE

@@ -11,7 +11,7 @@ use resp::Reply;
 use super::client::OWN;
 use super::connection::BASE;
 use super::{Scope, ServerCommand, ServerRun, errors};
-use crate::clients::TrackingFlag;
+use crate::clients::{TrackingFlag, name_bytes};
 use crate::pubsub::Kind;
 use crate::session::{Session, Tracks};
 use crate::tracking::{Mode, Target};
@@ -51,7 +51,7 @@ pub(super) const TRACKING: ServerCommand = ServerCommand {
         complexity: "O(1), and O(N) for N prefixes",
         summary: "Turns invalidation messages for the keys that this connection reads on or off.",
         arity: -3,
-        flags: OWN.and(Flags::NAMES_LISTENER),
+        flags: OWN.and(Flags::NAMES_LISTENER).and(Flags::KEEPS_NAMES),
         args: &[
             Arg::new(
                 "status",
@@ -220,6 +220,9 @@ fn start(scope: &mut Scope<'_>, options: Options<'_>) {
     client.set_tracking(TrackingFlag::BrokenRedirect, false);
     let prefixes = if bcast && prefixes.is_empty() { vec![&b""[..]] } else { prefixes };
     scope.node.tracking.start(client, Mode { bcast, noloop, target }, &prefixes);
+    let earlier = scope.session.tracks.map_or(0, |_| scope.session.names.prefix_bytes);
+    scope.session.names.prefix_bytes =
+        prefixes.iter().fold(earlier, |sum, it| sum + name_bytes(it));
     scope.session.tracks = Some(Tracks { bcast, optin, optout, caching: false });
 }
 

@@ -49,7 +49,7 @@ pub(super) const COMMANDS: &[ServerCommand] = &[
             since: "6.0.0",
             summary: "Chooses the protocol version; can also authenticate and name the connection.",
             arity: -1,
-            flags: BEFORE_AUTH.and(Flags::ALLOW_BUSY),
+            flags: BEFORE_AUTH.and(Flags::ALLOW_BUSY).and(Flags::KEEPS_NAMES),
             args: HELLO_ARGS,
             secrets: Some(password_of_hello),
             ..BASE

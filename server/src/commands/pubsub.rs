@@ -6,8 +6,10 @@ use std::sync::Arc;
 use keyspace::command::{AccessRule, Arg, ArgKind, ChannelArgs, Flags, Group, KeyAccess, Keys};
 use keyspace::{Args, Spec};
 use resp::Reply;
+use shard::copying;
 
 use super::{Scope, ServerCommand, ServerRun, errors, registry};
+use crate::clients::name_bytes;
 use crate::node::Node;
 use crate::pubsub::{Kind, Need, Publication, Subscriptions};
 use crate::session::Session;
@@ -25,7 +27,7 @@ const BASE: Spec = Spec {
     summary: "",
     arity: -2,
     keys: Keys::None,
-    flags: SUBSCRIBING,
+    flags: SUBSCRIBING.and(Flags::KEEPS_NAMES),
     args: &[],
     ..Spec::BASE
 };
@@ -87,7 +89,7 @@ pub(super) const COMMANDS: &[ServerCommand] = &[
             summary: "Subscribes to shard channels.",
             keys: IN_SLOTS,
             args: SHARD_CHANNELS,
-            flags: SUBSCRIBING.and(Flags::NEVER_FORWARDED),
+            flags: SUBSCRIBING.and(Flags::NEVER_FORWARDED).and(Flags::KEEPS_NAMES),
             access: AccessRule::All(KeyAccess::Channel),
             channels: ChannelArgs::All,
             ..BASE
@@ -246,7 +248,8 @@ fn subscribe(scope: &mut Scope<'_>, kind: Kind, args: Args<'_>) -> Vec<Reply<'st
         subscriptions.add(kind, name, unconfirmed);
         confirmation(word, bulk(name), subscriptions.count(kind))
     };
-    let confirmations = args[1..].iter().map(add).collect();
+    let bytes = args[1..].iter().map(|name| name_bytes(name)).sum();
+    let confirmations = copying(bytes, || args[1..].iter().map(add).collect());
     node.acl.recheck_listener(scope.session.users_seen, &node.clients, &node.pubsub);
     confirmations
 }
@@ -270,12 +273,14 @@ fn unsubscribe(scope: &mut Scope<'_>, kind: Kind, args: Args<'_>) -> Vec<Reply<'
     if names.is_empty() {
         replies.push(confirmation(word, Reply::Null, count(&subscriptions)));
     }
-    for name in names {
-        if let Some(subscriptions) = &mut subscriptions {
-            subscriptions.remove(kind, &name, Some(&mut scope.session.unconfirmed));
+    copying(names.iter().map(|name| name_bytes(name)).sum(), || {
+        for name in names {
+            if let Some(subscriptions) = &mut subscriptions {
+                subscriptions.remove(kind, &name, Some(&mut scope.session.unconfirmed));
+            }
+            replies.push(confirmation(word, Reply::Bulk(name.into()), count(&subscriptions)));
         }
-        replies.push(confirmation(word, Reply::Bulk(name.into()), count(&subscriptions)));
-    }
+    });
     replies
 }
 

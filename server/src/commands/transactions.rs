@@ -63,7 +63,7 @@ pub const COMMANDS: &[ServerCommand] = &[
             summary: "Monitors changes to keys to determine the execution of a transaction.",
             arity: -2,
             keys: Keys::Range { first: 1, last: -1, step: 1 },
-            flags: FLAGS.and(Flags::ALLOW_BUSY),
+            flags: FLAGS.and(Flags::ALLOW_BUSY).and(Flags::KEEPS_NAMES),
             args: &[Arg::key("key").multiple()],
             access: AccessRule::All(KeyAccess::ReadsMetadata),
             ..Spec::BASE

@@ -225,6 +225,7 @@ impl Connection {
             }
             self.turn().await?;
             self.end_turn();
+            self.dispatch.session.count_names();
             self.release_input();
             self.release_buffers();
         }

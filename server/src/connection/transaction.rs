@@ -7,6 +7,7 @@ use shard::{Watch, WatchedKey};
 
 use super::stream::End;
 use super::{Connection, readable};
+use crate::clients::name_bytes;
 use crate::commands::{self, Row, Scope};
 use crate::dispatch::{Dispatch, Exec};
 use crate::session::QueuedRun;
@@ -102,6 +103,9 @@ impl Connection {
     ) -> Result<Reply<'static>, End> {
         let Dispatch { node, session, .. } = &mut self.dispatch;
         let (client, had_watch) = (session.client.clone(), !session.watches.is_empty());
+        let bytes: usize = by_shard.values().flatten().map(|(_, key)| name_bytes(key)).sum();
+        session.names.watched_bytes =
+            bytes + if had_watch { session.names.watched_bytes } else { 0 };
         for (shard, keys) in by_shard {
             let earlier = session.watches.extract_if(.., |watch| watch.shard == shard).next();
             let watch = earlier.unwrap_or_else(|| Watch::new(client.id, shard));

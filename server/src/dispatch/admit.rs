@@ -1,5 +1,6 @@
 //! The gates that a request passes before it runs, and the replies when it does not.
 
+use keyspace::command::Flags;
 use keyspace::{Args, Spec, inner_command};
 use resp::Reply;
 
@@ -7,6 +8,9 @@ use super::target::Target;
 use super::{Action, Dispatch};
 use crate::authorize::{self, Refusal};
 use crate::commands::{self, Row, TOO_NEW};
+
+const NO_ROOM_FOR_NAMES: &str = "OOM the machine has too little memory left for more channels, watched keys or other \
+    names of its clients: keep fewer, or give the machine more memory";
 
 impl Dispatch {
     /// All gates that a request has to pass. Returns its row and the shards that it is for; if it is refused, the
@@ -59,6 +63,11 @@ impl Dispatch {
             && let Some(error) = commands::subscribe_mode_error(spec)
         {
             return Err(self.refuse(error));
+        }
+        if spec.flags.has(Flags::KEEPS_NAMES)
+            && self.session.admit_names(&args[1..], &self.node.host.memory).is_err()
+        {
+            return Err(self.reject(spec, Reply::error(NO_ROOM_FOR_NAMES)));
         }
         Ok((row, target))
     }

@@ -19,7 +19,7 @@ pub(super) fn page(host: &Host) -> String {
     [
         gauge(
             "ringfort_memory_held_bytes",
-            "Memory that is held for clients, by account: requests, replies or work. Shared replies count once.",
+            "Memory that is held for clients, by account: requests, replies, work or names. Shared replies count once.",
             held.to_vec(),
         ),
         single(

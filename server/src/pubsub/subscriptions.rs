@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use shard::copying;
+
 use super::{Kind, NAMED, PubSub, Ticket};
-use crate::clients::Client;
+use crate::clients::{Client, name_bytes};
 
 /// Channels and patterns of one client. Dropping this removes all subscriptions.
 pub struct Subscriptions {
@@ -12,17 +14,19 @@ pub struct Subscriptions {
     client: Arc<Client>,
     /// By [`Kind`].
     names: [BTreeSet<Vec<u8>>; NAMED.len()],
+    bytes: usize,
 }
 
 impl Subscriptions {
     /// No subscriptions yet.
     pub fn new(pubsub: Arc<PubSub>, client: Arc<Client>) -> Subscriptions {
-        Subscriptions { pubsub, client, names: Default::default() }
+        Subscriptions { pubsub, client, names: Default::default(), bytes: 0 }
     }
 
     /// Subscribes to a name, unless it is subscribed already.
     pub fn add(&mut self, kind: Kind, name: &[u8], ticket: &mut Ticket) {
         if self.names[kind as usize].insert(name.to_vec()) {
+            self.bytes += name_bytes(name);
             self.pubsub.add(kind, name, &self.client, ticket);
             self.note(kind);
         }
@@ -31,6 +35,7 @@ impl Subscriptions {
     /// Unsubscribes from a name.
     pub fn remove(&mut self, kind: Kind, name: &[u8], ticket: Option<&mut Ticket>) {
         if self.names[kind as usize].remove(name) {
+            self.bytes -= name_bytes(name);
             self.pubsub.remove(kind, name, self.client.id, ticket);
             self.note(kind);
         }
@@ -76,6 +81,11 @@ impl Subscriptions {
         }
     }
 
+    /// The memory of all.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Whether there are no subscriptions.
     pub fn is_empty(&self) -> bool {
         self.names.iter().all(BTreeSet::is_empty)
@@ -88,10 +98,13 @@ impl Subscriptions {
 
 impl Drop for Subscriptions {
     fn drop(&mut self) {
-        for kind in NAMED {
-            for name in self.names(kind) {
-                self.remove(kind, &name, None);
+        copying(self.bytes, || {
+            for kind in NAMED {
+                for name in std::mem::take(&mut self.names[kind as usize]) {
+                    self.pubsub.remove(kind, &name, self.client.id, None);
+                }
+                self.note(kind);
             }
-        }
+        });
     }
 }

@@ -63,7 +63,7 @@ fn expect_release(node: &Node, released_at: &mut Instant) {
     let held = Account::ALL.map(|(account, _)| node.host.memory.held_bytes(account));
     let has_clients =
         || node.host.serving.lock().iter().filter_map(Weak::upgrade).any(|it| it.clients.len() > 0);
-    if held == [0; 3] || has_clients() {
+    if held == [0; Account::ALL.len()] || has_clients() {
         *released_at = Instant::now();
     }
     // Other nodes may have clients, and a frozen one keeps their replies here until its stream breaks.

@@ -204,7 +204,7 @@ impl Messaging {
         Messaging {
             notifications: Arc::new(Notifications::new(pubsub.clone(), settings.clone())),
             pubsub,
-            tracking: Arc::new(Tracking::new(settings.clone())),
+            tracking: Arc::new(Tracking::new(settings.clone(), host.memory.clone())),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The state of one connection, which only its own task uses. The part that other threads see is its [`Client`].
 
 mod follower;
+mod names;
 mod transaction;
 
 use std::sync::Arc;
@@ -10,9 +11,10 @@ use resp::Protocol;
 use shard::{ScriptUser, UserName, Watch};
 
 pub use self::follower::{FollowerInfo, SyncRequest};
+use self::names::KeptNames;
 pub use self::transaction::{Multi, Queued, QueuedRun};
 use crate::acl::User;
-use crate::clients::{Client, Mailbox};
+use crate::clients::{Buffer, Client, Mailbox};
 use crate::pubsub::{Subscriptions, Ticket};
 
 /// Whether replies are sent (`CLIENT REPLY`).
@@ -70,6 +72,8 @@ pub struct Session {
     pub watches: Vec<Watch>,
     /// Subscribed channels.
     pub subscriptions: Option<Box<Subscriptions>>,
+    /// The memory of those, and of other names.
+    pub names: KeptNames,
     /// What other processes have to confirm before the next reply is written, or the next command is executed.
     pub unconfirmed: Ticket,
     /// CLIENT TRACKING: which reads are recorded.
@@ -101,6 +105,7 @@ impl Session {
             multi: None,
             watches: Vec::new(),
             subscriptions: None,
+            names: KeptNames::default(),
             unconfirmed: Ticket::default(),
             tracks: None,
             replica: FollowerInfo::default(),
@@ -114,6 +119,7 @@ impl Session {
     pub fn reset(&mut self, default: Arc<User>) {
         self.client.set_user(UserName::default());
         self.client.set_name(Vec::new());
+        self.client.buffers.set(Buffer::Names, 0);
         self.client.db.store(0, Ordering::Relaxed);
         self.client.multi_len.store(-1, Ordering::Relaxed);
         self.client.resp.store(2, Ordering::Relaxed);

@@ -70,6 +70,8 @@ pub struct Multi {
     pub queued: Vec<Queued>,
     /// Bytes of their arguments.
     pub bytes: usize,
+    /// The memory of the names that they may keep.
+    pub name_bytes: usize,
     /// It was dropped, since the process has too little memory.
     pub lacked_memory: bool,
     /// The database that the last queued SELECT chose for the commands after it.

@@ -24,6 +24,7 @@ mod table;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use memory::Memory;
 use parking_lot::Mutex;
 use proto::forward::Changes;
 use settings::Settings;
@@ -49,11 +50,12 @@ pub struct Tracking {
     pub subscribers: Subscribers,
     other_shards: OtherShards,
     settings: Arc<Settings>,
+    memory: Arc<Memory>,
 }
 
 impl Tracking {
     /// Without clients.
-    pub fn new(settings: Arc<Settings>) -> Tracking {
+    pub fn new(settings: Arc<Settings>, memory: Arc<Memory>) -> Tracking {
         Tracking {
             progress: Arc::default(),
             stale: AtomicBool::new(false),
@@ -61,6 +63,7 @@ impl Tracking {
             subscribers: Subscribers::default(),
             other_shards: OtherShards::default(),
             settings,
+            memory,
         }
     }
 
@@ -120,7 +123,7 @@ impl Tracking {
     pub fn remember(&self, client: u64, key: &[u8]) {
         let mut table = self.table.lock();
         table.remember(client, key);
-        table.shrink(self.settings.tracking_keys_max());
+        table.shrink(self.settings.tracking_keys_max(), self.memory.table_bytes_max());
     }
 
     /// Invalidates the keys that an entry changed, for the clients that may cache them.
@@ -174,7 +177,9 @@ impl Tracking {
     /// Applies `tracking-table-max-keys`, which may have been lowered.
     fn shrink(&self) {
         if self.is_on() {
-            self.table.lock().shrink(self.settings.tracking_keys_max());
+            self.table
+                .lock()
+                .shrink(self.settings.tracking_keys_max(), self.memory.table_bytes_max());
         }
     }
 

@@ -9,6 +9,10 @@ use shard::Change;
 use crate::clients::{Client, Message, TrackingFlag};
 use crate::pubsub::{Kind, Need, PubSub, Publication};
 
+/// What a key takes in the table beside its name, and each of its holders.
+const KEY_BYTES: usize = 224;
+const ITEM_BYTES: usize = 16;
+
 /// A client's tracking mode.
 #[derive(Clone, Default)]
 pub struct Mode {
@@ -82,6 +86,8 @@ pub(super) struct Table {
     /// All keys in `keys`, for choosing one at random.
     order: Vec<Arc<[u8]>>,
     items: usize,
+    /// The length of all keys.
+    names_len: usize,
     by_prefix: BTreeMap<Vec<u8>, BTreeSet<u64>>,
     random: u64,
 }
@@ -133,6 +139,7 @@ impl Table {
             Some(holders) => holders,
             None => {
                 let key: Arc<[u8]> = key.into();
+                self.names_len += key.len();
                 self.order.push(key.clone());
                 let index = self.order.len() - 1;
                 self.keys.entry(key).or_insert(Holders { index, clients: BTreeSet::new() })
@@ -187,6 +194,7 @@ impl Table {
     fn forget(&mut self, key: &[u8]) -> Option<Holders> {
         let holders = self.keys.remove(key)?;
         self.items -= holders.clients.len();
+        self.names_len -= key.len();
         self.order.swap_remove(holders.index);
         if let Some(moved) = self.order.get(holders.index) {
             self.keys.get_mut(moved).expect("`order` and `keys` hold the same keys").index =
@@ -203,7 +211,7 @@ impl Table {
 
     /// With `is_once`, it spares the clients that cannot cache anything since the last time.
     pub(super) fn flush(&mut self, is_once: bool) {
-        (self.keys, self.order, self.items) = Default::default();
+        (self.keys, self.order, self.items, self.names_len) = Default::default();
         let everything = Message::all_invalid();
         for tracker in self.trackers.values_mut() {
             let was_emptied = std::mem::replace(&mut tracker.is_emptied, true);
@@ -223,14 +231,18 @@ impl Table {
         all.for_each(|tracker| tracker.send(&everything));
     }
 
-    /// Evicts random keys while there are more than `keys_max`; 0: no limit.
-    pub(super) fn shrink(&mut self, keys_max: usize) {
-        while keys_max > 0 && self.order.len() > keys_max {
+    /// Evicts random keys while there are more than `keys_max` (0: no limit), or they take more than `bytes_max`.
+    pub(super) fn shrink(&mut self, keys_max: usize, bytes_max: usize) {
+        while (keys_max > 0 && self.order.len() > keys_max) || self.bytes() > bytes_max {
             self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             let index = (self.random >> 33) as usize % self.order.len();
             let key = self.order[index].clone();
             self.invalidate_key(&key, 0);
         }
+    }
+
+    fn bytes(&self) -> usize {
+        self.names_len + KEY_BYTES * self.order.len() + ITEM_BYTES * self.items
     }
 
     pub(super) fn counts(&self) -> Counts {

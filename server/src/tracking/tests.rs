@@ -16,7 +16,11 @@ struct Fixture {
 impl Fixture {
     fn new() -> Fixture {
         let settings = Arc::<Settings>::default();
-        Fixture { clients: Clients::default(), tracking: Tracking::new(settings.clone()), settings }
+        Fixture {
+            clients: Clients::default(),
+            tracking: Tracking::new(settings.clone(), Arc::default()),
+            settings,
+        }
     }
 
     /// A tracking client with RESP3.

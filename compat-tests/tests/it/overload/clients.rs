@@ -52,7 +52,7 @@ fn the_buffers_of_clients_are_shown_until_they_have_left() {
     };
     assert!(held()[0] >= 3 * MB && held()[1] >= 40 * MB, "{:?}", held());
     drop((reader, queuing));
-    wait::until_true("empty accounts", LIMIT, || held() == [0; 3]);
+    wait::until_true("empty accounts", LIMIT, || held() == [0; 4]);
 }
 
 #[test]

@@ -100,3 +100,49 @@ fn emptied_databases_take_none_of_maxmemory() {
     }
     assert!(info(&mut client, "used_memory") < 10_000);
 }
+
+#[test]
+fn a_result_that_does_not_fit_is_refused_before_it_is_built() {
+    let node = Standalone::start(&["memory-limit=256mb"]);
+    let mut client = node.client();
+    let document = format!("[{}1]", r#"{"a":[1]},"#.repeat(MB));
+    let members = "for i = 1, 1e4 do local t = {} for j = 1, 1000 do t[j] = i * 1000 + j end \
+        redis.call('SADD', 'k', unpack(t)) end";
+    for command in [
+        &["SETRANGE", "k", "500000000", "x"][..],
+        &["JSON.SET", "k", "$", &document],
+        &["EVAL", members, "1", "k"],
+    ] {
+        expect_oom(&client.call(command));
+    }
+    let padding = client.call(&["EVAL", "return redis.call('SETBIT', 'k', 4e9, 1)", "1", "k"]);
+    expect_oom(&padding);
+    assert_eq!(client.call(&["SETRANGE", "k", "30000000", "x"]).integer(), 30_000_001);
+    assert!(node.process.peak_bytes() < 256 << 20, "{} bytes", node.process.peak_bytes());
+}
+
+#[test]
+fn the_names_that_clients_keep_have_a_limit() {
+    let node = Standalone::start(&["memory-limit=256mb"]);
+    let (mut other, name) = (node.client(), |n| format!("{n:04}{}", "x".repeat(100_000)));
+    for command in [&["SUBSCRIBE"][..], &["PSUBSCRIBE"], &["WATCH"]] {
+        let mut client = node.client();
+        let refusal =
+            (0..2_000).map(|n| client.call(&[command, &[&name(n)]].concat())).find(Value::is_error);
+        expect_oom(&refusal.expect("400 MB do not fit"));
+        assert!(info(&mut other, "mem_clients_normal") > 16 * MB);
+        assert_eq!(other.call(&["WATCH", "k"]).text(), "OK");
+        drop(client);
+        wait::until_true("its names to go", LIMIT, || info(&mut other, "mem_clients_normal") < MB);
+    }
+}
+
+#[test]
+fn the_keys_that_clients_cache_have_a_limit() {
+    let node = Standalone::start(&["memory-limit=256mb"]);
+    let (mut client, mut target) = (node.client(), node.client());
+    let id = target.call(&["CLIENT", "ID"]).integer().to_string();
+    assert_eq!(client.call(&["CLIENT", "TRACKING", "ON", "REDIRECT", &id]).text(), "OK");
+    (0..300).for_each(|n| drop(client.call(&["GET", &format!("{n}{}", "x".repeat(100_000))])));
+    assert!((100..200).contains(&info(&mut client, "tracking_total_keys")));
+}
