@@ -34,8 +34,12 @@ const fn exclusive(case: Case) -> Case {
     Case { is_exclusive: true, ..case }
 }
 
+const fn holding(case: Case) -> Case {
+    Case { holds_writes: true, ..case }
+}
+
 /// All cases.
-pub const CASES: [Case; 23] = [
+pub const CASES: [Case; 26] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -47,9 +51,24 @@ pub const CASES: [Case; 23] = [
     case("large-mgets", "40 slow readers MGET 12 MB from all shards", large_mgets),
     case("long-lists", "60 slow readers LRANGE 10 MB", long_lists),
     case("keys", "20 clients ask for KEYS * of 500,000", keys),
-    Case { holds_writes: true, ..case("large-scripts", "12 scripts return 20 MB", large_scripts) },
+    holding(case("large-scripts", "12 scripts return 20 MB", large_scripts)),
     case("large-sets", "30 clients SET 10 MB", large_sets),
     case("large-msets", "12 clients MSET 12 MB in all shards", large_msets),
+    holding(case(
+        "large-results",
+        "6 clients pad strings to 500 MB and store documents of 10 MB",
+        large_results,
+    )),
+    exclusive(holding(case(
+        "long-writes",
+        "a client combines, stores and pops 300,000 members",
+        long_writes,
+    ))),
+    exclusive(holding(case(
+        "long-streams",
+        "a client reads and claims 200,000 entries",
+        long_streams,
+    ))),
     case("flood", "50 clients SET 100 KB 200 times", flood),
     case("half-sent", "20 clients send half of a value of 50 MB", half_sent),
     case("last-pages", "12 clients search for the last 10 of 20,000 documents", last_pages),
@@ -58,7 +77,7 @@ pub const CASES: [Case; 23] = [
     case("slow-searches", "12 searches take about a second each", slow_searches),
     case("left-searches", "24 clients send such a search and leave", left_searches),
     case("multi-searches", "4 clients send it in MULTI", multi_searches),
-    Case { holds_writes: true, ..case("script-search", "a script sends it", script_search) },
+    holding(case("script-search", "a script sends it", script_search)),
     case("subscribers", "1,000 subscribers do not read 100 MB", subscribers),
     exclusive(case("blocked", "9,000 clients block", blocked)),
     exclusive(case("handshakes", "9,000 TLS handshakes begin at one machine", handshakes)),
@@ -152,6 +171,51 @@ fn large_msets(load: &Load) {
         client.send(&["GETDEL", &key]);
         client.expect_string(value);
     }
+}
+
+/// Each value is deleted in its transaction, so that `maxmemory` refuses no other client.
+fn large_results(load: &Load) {
+    let document = format!("[{}1]", r#"{"a":[1]},"#.repeat(load.scaled(MB)));
+    load.clients(6, |client, number| {
+        let key = format!("result:{number}");
+        let padding = ["SETRANGE", &key, "500000000", "x"];
+        for write in [padding, ["JSON.SET", &key, "$", &document]] {
+            client.send_all([&["MULTI"][..], &write, &["DEL", &key], &["EXEC"]]);
+            (0..3).for_each(|_| drop(client.success()));
+            let error = client.summary().error;
+            assert!(error.as_ref().is_none_or(|error| error.starts_with("OOM ")), "{error:?}");
+        }
+    });
+}
+
+fn long_writes(load: &Load) {
+    let (mut client, count) = (load.ports.connect(0), load.scaled(300_000));
+    let add = |(first, key): (usize, &str)| {
+        let pairs: String = (first..first + 1000).map(|n| format!(" {n} member:{n}")).collect();
+        words(&format!("ZADD {key}{pairs}"))
+    };
+    client.call_all((0..count).step_by(1000).map(|first| add((first, "{a}all"))));
+    client.call_all(["{b}few", "{c}few", "{d}few"].into_iter().map(|key| add((0, key))));
+    assert_eq!(client.call(&words("ZUNION 4 {a}all {b}few {c}few {d}few")).strings, count);
+    let stored = client.call(&words("ZUNIONSTORE {a}copy 1 {a}all WEIGHTS 2"));
+    assert_eq!(stored.last_integer, count as i64);
+    assert_eq!(client.call(&words(&format!("ZPOPMIN {{a}}copy {count}"))).strings, 2 * count);
+    client.call(&words("DEL {a}all {b}few {c}few {d}few"));
+}
+
+fn long_streams(load: &Load) {
+    let (mut client, count) = (load.ports.connect(0), load.scaled(200_000));
+    client.call_all(std::iter::repeat_n(words("XADD jobs * job 0123456789"), count));
+    assert_eq!(client.call(&words("XRANGE jobs - +")).strings, 3 * count);
+    client.call(&words("XGROUP CREATE jobs workers 0"));
+    for from in [">", "0"] {
+        let read = client.call(&words(&format!("XREADGROUP GROUP workers a STREAMS jobs {from}")));
+        assert_eq!(read.strings, 1 + 3 * count);
+    }
+    let claimed =
+        client.call(&words(&format!("XAUTOCLAIM jobs workers b 0 0 COUNT {count} JUSTID")));
+    assert_eq!(claimed.strings, 1 + count);
+    client.call(&["DEL", "jobs"]);
 }
 
 fn flood(load: &Load) {
