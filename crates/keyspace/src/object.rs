@@ -2,7 +2,7 @@
 //! trait that every collection type implements.
 
 use crate::bloom::Bloom;
-use crate::budget::{HASH_FIELD_BYTES, SET_MEMBER_BYTES, ZSET_MEMBER_BYTES};
+use crate::budget::{SET_MEMBER_BYTES, ZSET_MEMBER_BYTES};
 use crate::countmin::CountMin;
 use crate::cuckoo::Cuckoo;
 use crate::hash::Hash;
@@ -154,14 +154,15 @@ impl Object {
 
     /// The same, perhaps with an estimate for the table of a large collection.
     pub(crate) fn weight(&self, counts_tables: bool) -> usize {
-        self.content_bytes()
-            + match self {
-                _ if !counts_tables => 0,
-                Object::Set(set @ Set::Large(_)) => SET_MEMBER_BYTES * set.len(),
-                Object::Zset(zset @ Zset::Large(_)) => ZSET_MEMBER_BYTES * zset.len(),
-                Object::Hash(hash) => HASH_FIELD_BYTES * hash.table_len(),
-                _ => 0,
-            }
+        let table_bytes = match self {
+            _ if !counts_tables => 0,
+            Object::Set(set @ Set::Large(_)) => SET_MEMBER_BYTES * set.len(),
+            Object::Zset(zset @ Zset::Large(_)) => ZSET_MEMBER_BYTES * zset.len(),
+            Object::Hash(hash) => hash.view().table_bytes(),
+            Object::Stream(stream) => return stream.weight(),
+            _ => 0,
+        };
+        self.content_bytes() + table_bytes
     }
 
     /// Appends its serialized form, for a checkpoint or a digest.

@@ -106,11 +106,15 @@ impl<'a> Txn<'a> {
 
     /// What a value counts for in [`Keyspace::growth`].
     fn weight(&self, packed: &Packed) -> usize {
+        let counts_tables = self.writer.allowance.counts_tables();
         match packed.value() {
             Value::Int(number) => StringValue::Int(number).len(),
             Value::Bytes(bytes) => bytes.len(),
-            Value::Hash(hash) => WireWriter::count(|out| hash.encode(out)),
-            Value::Object(object) => object.weight(self.writer.allowance.counts_tables()),
+            Value::Hash(hash) => {
+                WireWriter::count(|out| hash.encode(out))
+                    + if counts_tables { hash.table_bytes() } else { 0 }
+            }
+            Value::Object(object) => object.weight(counts_tables),
         }
     }
 

@@ -42,6 +42,9 @@ pub(crate) fn put_string(out: &mut impl Append, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// Bytes that are only counted need hardly a buffer.
+const COUNTED_PIECE_BYTES: usize = 256;
+
 /// Takes bytes piece by piece.
 pub(crate) type Sink<'s> = &'s mut dyn FnMut(&[u8]);
 
@@ -50,19 +53,30 @@ pub(crate) struct WireWriter<'s> {
     buffer: Vec<u8>,
     /// `None`: the buffer keeps everything.
     sink: Option<Sink<'s>>,
+    /// The buffer goes to the sink at this size.
+    piece_bytes: usize,
 }
 
 impl WireWriter<'_> {
     /// Appends to `buffer` what `write` writes.
     pub(crate) fn append_to(buffer: &mut Vec<u8>, write: impl FnOnce(&mut WireWriter<'_>)) {
-        let mut writer = WireWriter { buffer: std::mem::take(buffer), sink: None };
+        let mut writer =
+            WireWriter { buffer: std::mem::take(buffer), sink: None, piece_bytes: PIECE_BYTES };
         write(&mut writer);
         *buffer = writer.buffer;
     }
 
     /// Passes what `write` writes to `sink`, in pieces.
     pub(crate) fn stream(sink: &mut dyn FnMut(&[u8]), write: impl FnOnce(&mut WireWriter<'_>)) {
-        let mut writer = WireWriter { buffer: Vec::new(), sink: Some(sink) };
+        WireWriter::stream_by(PIECE_BYTES, sink, write);
+    }
+
+    fn stream_by(
+        piece_bytes: usize,
+        sink: &mut dyn FnMut(&[u8]),
+        write: impl FnOnce(&mut WireWriter<'_>),
+    ) {
+        let mut writer = WireWriter { buffer: Vec::new(), sink: Some(sink), piece_bytes };
         write(&mut writer);
         writer.flush_with(&[]);
     }
@@ -70,13 +84,13 @@ impl WireWriter<'_> {
     /// How many bytes `write` writes.
     pub(crate) fn count(write: impl FnOnce(&mut WireWriter<'_>)) -> usize {
         let mut bytes = 0;
-        WireWriter::stream(&mut |piece| bytes += piece.len(), write);
+        WireWriter::stream_by(COUNTED_PIECE_BYTES, &mut |piece| bytes += piece.len(), write);
         bytes
     }
 
     #[inline]
     pub(crate) fn push(&mut self, byte: u8) {
-        if self.buffer.len() >= PIECE_BYTES && self.sink.is_some() {
+        if self.buffer.len() >= self.piece_bytes && self.sink.is_some() {
             self.flush_with(&[]);
         }
         self.buffer.push(byte);
@@ -84,7 +98,7 @@ impl WireWriter<'_> {
 
     #[inline]
     pub(crate) fn extend_from_slice(&mut self, bytes: &[u8]) {
-        match self.buffer.len() + bytes.len() > PIECE_BYTES && self.sink.is_some() {
+        match self.buffer.len() + bytes.len() > self.piece_bytes && self.sink.is_some() {
             true => self.flush_with(bytes),
             false => self.buffer.extend_from_slice(bytes),
         }

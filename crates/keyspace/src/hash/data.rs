@@ -51,18 +51,6 @@ impl Default for Hash {
 }
 
 impl Hash {
-    /// How many fields it has in a hash table, including expired ones.
-    pub(crate) fn table_len(&self) -> usize {
-        match self {
-            Hash::Small(_) => 0,
-            Hash::Large(members) => members.len(),
-            Hash::Timed(timed) => match &**timed {
-                Timed::Small(_) => 0,
-                Timed::Large(large) => large.len(),
-            },
-        }
-    }
-
     /// The hash as its readers see it.
     pub(crate) fn view(&self) -> HashRef<'_> {
         match self {

@@ -4,6 +4,7 @@
 
 use super::Hash;
 use super::timed::{Field, Pairs, SmallRef, TimedRef};
+use crate::budget::HASH_FIELD_BYTES;
 use crate::listpack::{self, ListpackSlice};
 use crate::members::{Members, Pair, ScanStep};
 use crate::value::StringValue;
@@ -46,6 +47,16 @@ impl<'h> HashRef<'h> {
             HashRef::Large(members) => Hash::Large(Box::new(members.clone())),
             HashRef::Timed(timed) => Hash::Timed(Box::new(timed.to_timed())),
         }
+    }
+
+    /// An estimate for its hash table, which is the same on every replica.
+    pub(crate) fn table_bytes(self) -> usize {
+        HASH_FIELD_BYTES
+            * match self {
+                HashRef::Large(members) => members.len(),
+                HashRef::Timed(TimedRef::Large(large)) => large.len(),
+                HashRef::Small(_) | HashRef::Timed(TimedRef::Small(_)) => 0,
+            }
     }
 
     /// Number of fields.

@@ -123,7 +123,23 @@ impl Unreported {
     }
 }
 
+/// What a pending entry or a consumer counts for in [`Stream::weight`], beside a name.
+const RECORD_BYTES: usize = 64;
+
 impl Stream {
+    /// An estimate of its memory, which is the same on every replica.
+    pub(crate) fn weight(&self) -> usize {
+        let mut bytes = 0;
+        for (_, node) in self.log.nodes() {
+            bytes += node.listpack().as_bytes().len();
+        }
+        for (name, group) in self.groups.iter() {
+            bytes += name.len() + RECORD_BYTES * group.len();
+            bytes += group.consumers().map(|it| RECORD_BYTES + it.name().len()).sum::<usize>();
+        }
+        bytes
+    }
+
     /// Whether it has state that Redis 8.2 and older versions of Ringfort do not know.
     pub(crate) fn is_extended(&self) -> bool {
         let mut groups = self.groups.iter();
