@@ -254,15 +254,15 @@ impl Shard {
         debug_assert!(!segment.response.outcome.may_have_run(), "a write is proposed once");
         let mut _place = None;
         if WriteWindow::concerns(&segment.request) {
-            let mut fits = segment.request.writes.bytes() <= self.follower_entry_bytes_max()
-                && self.has_memory_for_elements(&segment.request);
-            if fits {
-                _place = Box::pin(self.admit_large(sink, &mut segment)).await;
-                // The writes before it may have taken that.
-                fits = self.has_memory_for_elements(&segment.request);
+            if segment.request.writes.bytes() > self.follower_entry_bytes_max() {
+                segment.response.outcome = Outcome::NoMemory;
+                return segment;
             }
-            if !fits {
-                (segment.staged, segment.response.outcome) = (None, Outcome::NoMemory);
+            _place = Box::pin(self.admit_large(sink, &mut segment)).await;
+            // Only now, since the writes before it may have taken the memory.
+            if !self.has_memory_for_elements(&segment.request) {
+                segment.staged = None;
+                self.refuse_for_memory(&mut segment);
                 return segment;
             }
         }

@@ -1,13 +1,17 @@
 //! The gates that a request passes before it runs, and the replies when it does not.
 
 use keyspace::command::Flags;
-use keyspace::{Args, Spec, inner_command};
+use keyspace::{Args, ELEMENT_BYTES, Spec, inner_command};
+use memory::NoRoom;
 use resp::Reply;
 
 use super::target::Target;
 use super::{Action, Dispatch};
 use crate::authorize::{self, Refusal};
 use crate::commands::{self, Row, TOO_NEW};
+
+/// Fewer always have their memory.
+const MANY_ARGUMENTS: usize = 100_000;
 
 const NO_ROOM_FOR_NAMES: &str = "OOM the machine has too little memory left for more channels, watched keys or other \
     names of its clients: keep fewer, or give the machine more memory";
@@ -58,6 +62,13 @@ impl Dispatch {
             && !self.is_for_other_shards(spec, args)
         {
             return Err(self.reject(spec, refusal));
+        }
+        // Its leader checks that too, but only after several copies of its arguments.
+        if args.len() > MANY_ARGUMENTS
+            && spec.elements(args) * ELEMENT_BYTES
+                > self.node.shard.keyspace().result_bytes_max() as usize
+        {
+            return Err(self.reject(spec, Reply::error(NoRoom::TEXT)));
         }
         if commands::in_subscribe_mode(&self.session)
             && let Some(error) = commands::subscribe_mode_error(spec)

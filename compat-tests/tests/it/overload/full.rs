@@ -78,7 +78,10 @@ fn what_can_never_fit_is_refused_and_the_connection_goes_on() {
     expect_oom(&client.call(&["SET", "k", &value.repeat(150), "NX"]));
     expect_oom(&client.call(&["SET", "k", &value.repeat(100)]));
     assert_eq!(client.call(&["SET", "k", &value]).text(), "OK");
-    client.call(&["SETRANGE", "paged", &(60 * MB).to_string(), "x"]);
+    for length in (10..=60).step_by(10).map(|mb| mb * MB) {
+        let padded = client.call(&["SETRANGE", "paged", &(length - 1).to_string(), "x"]);
+        assert_eq!(padded.integer(), length as i64);
+    }
     expect_oom(&client.call(&["MGET", "paged", "paged"]));
     client.call(&["DEL", "paged"]);
     client.call(&["MULTI"]);
@@ -115,6 +118,7 @@ fn a_result_that_does_not_fit_is_refused_before_it_is_built() {
     ] {
         expect_oom(&client.call(command));
     }
+    expect_oom(&client.call(&[vec!["SADD", "k"], vec!["a"; 1_800_000]].concat()));
     let padding = client.call(&["EVAL", "return redis.call('SETBIT', 'k', 4e9, 1)", "1", "k"]);
     expect_oom(&padding);
     assert_eq!(client.call(&["SETRANGE", "k", "30000000", "x"]).integer(), 30_000_001);

@@ -13,8 +13,8 @@ mod window;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::level;
 use base::random::random_u64;
-use base::{level, long_work};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use keyspace::{ELEMENT_BYTES, lookup};
@@ -28,6 +28,7 @@ pub use self::sizes::stage_small_writes;
 pub(crate) use self::stage::{PART_BYTE, PinnedStage, STAGE_UNIT, Shortened, Stage, without_parts};
 pub use self::window::WriteWindow;
 use crate::execute::ReplySink;
+use crate::long_commands::copying_in_turn;
 use crate::request::{Request, Segment};
 use crate::shard::Shard;
 
@@ -81,7 +82,7 @@ impl Shard {
             return true;
         }
         let (mut records, mut count) = (request.writes.reader(), 0);
-        long_work::run(|| {
+        copying_in_turn(request.writes.bytes(), || {
             while let Ok(Some(record)) = records.next_record() {
                 record.each_command(&mut |_, args| {
                     count += lookup(args).map_or(0, |command| command.spec.elements(args));
