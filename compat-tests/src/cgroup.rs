@@ -44,7 +44,8 @@ impl Limit {
         });
         // A container may have its own cgroup mounted as the root.
         let origin = origin.filter(|origin| origin.exists()).unwrap_or_else(|| root.clone());
-        // In version 1 it stays within the limits of the test. In version 2 a group with processes can have no such child.
+        // In version 1 it stays within the limits of the test. In version 2 a group with processes can have no such
+        // child.
         let parent = if listed.is_empty() { &root } else { &origin };
         let imposed =
             Limit { process, group: parent.join(format!("ringfort-test-{process}")), origin };

@@ -150,8 +150,8 @@ impl Overload {
     }
 }
 
-/// Gives each thread a heap of its own. A client at a low priority can keep the lock of a shared one for a second, and a
-/// bystander would count that as the machine's delay.
+/// Gives each thread a heap of its own. A client at a low priority can keep the lock of a shared one for a second, and
+/// a bystander would count that as the machine's delay.
 #[cfg_attr(
     target_env = "gnu",
     expect(unsafe_code, reason = "no library has a safe function for this")

@@ -12,8 +12,8 @@
 //! - Writes that have run before are repeated without a budget: those of earlier levels, the effects of scripts, those
 //!   of a slot that moves, and imported ones.
 //!
-//! Even one result can be more than a machine has left. So an entry also has a *ceiling* for the growth of the data, and
-//! a handler spends the memory of what it builds from the room below that. These charges are a format of level 5.
+//! Even one result can be more than a machine has left. So an entry also has a *ceiling* for the growth of the data,
+//! and a handler spends the memory of what it builds from the room below that. These charges are a format of level 5.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -163,7 +163,8 @@ impl Database {
         self.timed.load(Ordering::Relaxed)
     }
 
-    /// Bytes of its keys, values and their tables. Its slots take the same however many keys they have, and do not count.
+    /// Bytes of its keys, values and their tables. Its slots take the same however many keys they have, and do not
+    /// count.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }

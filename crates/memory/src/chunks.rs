@@ -1,7 +1,7 @@
 //! The parts of long replies. Equal ones are stored and charged once, however many clients have yet to read them.
 //!
-//! A reply is encoded into chunks from its first byte on, so equal replies have equal chunks, whatever their type is and
-//! whichever node has computed them.
+//! A reply is encoded into chunks from its first byte on, so equal replies have equal chunks, whatever their type is
+//! and whichever node has computed them.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};

@@ -11,8 +11,8 @@
 //! | equal parts of long replies, which are stored once | `chunks` |
 //! | threads for work that takes long | `lanes` |
 //!
-//! Invariant: whoever holds [`Account::Work`] waits for no other account, and for no client. So two processes that serve
-//! each other's clients cannot wait for each other.
+//! Invariant: whoever holds [`Account::Work`] waits for no other account, and for no client. So two processes that
+//! serve each other's clients cannot wait for each other.
 //!
 //! Leaves out: what is refused, and which client is closed.
 

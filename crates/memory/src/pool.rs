@@ -6,8 +6,8 @@
 //!    and requests that grow step by step cannot wait for each other for ever.
 //! 3. It has waited for [`PATIENCE`], and the process has more memory than it was advised to.
 //!
-//! It is refused if it could never fit, if only others that wait have the memory it needs, or if the accounts have stood
-//! still for [`SILENCE_MAX`].
+//! It is refused if it could never fit, if only others that wait have the memory it needs, or if the accounts have
+//! stood still for [`SILENCE_MAX`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -258,7 +258,7 @@ impl Shard {
                 segment.response.outcome = Outcome::NoMemory;
                 return segment;
             }
-            _place = Box::pin(self.admit_large(sink, &mut segment)).await;
+            _place = Box::pin(self.admit_large(|| sink.has_hung_up(), &mut segment)).await;
             // Only now, since the writes before it may have taken the memory.
             if !self.has_memory_for_elements(&segment.request) {
                 segment.staged = None;

@@ -53,8 +53,8 @@
 //! | several entries in flight | `propose::pipeline` spaces them by the distance of the quorum (decision 0039) |
 //! | whether a quorum answers | `propose::quorum`; `request::hangups` has disconnected clients (decision 0020) |
 //! | expiry and eviction | `upkeep::expiry` and `eviction`, through the log; `apply::pacing` keeps the memory |
-//! | memory | `request::room` limits replies, and `upkeep::memory` follows the budget (decision 0051) |
-//! | large values | `large_writes` lets small writes pass them |
+//! | memory | `request::room` limits replies, and `replica_memory` follows the budget (decision 0051) |
+//! | large values | `large_writes` and `admit_large` let small writes pass them |
 //! | search | `upkeep::indexes` keeps the indexes current, and their graphs on disk (decision 0049) |
 //! | the time | `clock` (decision 0034) |
 //! | an entry that stops every replica | `apply::skipping` (decision 0035) |
@@ -83,6 +83,7 @@
 
 mod across;
 mod admit;
+mod admit_large;
 mod apply;
 mod blocked;
 mod client_events;
@@ -104,6 +105,7 @@ mod reading;
 mod receipts;
 mod replay;
 mod replica_lag;
+mod replica_memory;
 mod request;
 mod scripts;
 mod shard;

@@ -12,8 +12,8 @@ pub fn copying<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     if bytes >= LARGE_BYTES { run(work) } else { work() }
 }
 
-/// The same for a request that only its own client waits for. These take turns: with a thread for each, those that serve
-/// small commands would get next to no processor time. `work` must not wait for anything.
+/// The same for a request that only its own client waits for. These take turns: with a thread for each, those that
+/// serve small commands would get next to no processor time. `work` must not wait for anything.
 #[inline]
 pub(crate) fn copying_in_turn<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     static TURN: Mutex<()> = Mutex::new(());

@@ -1,8 +1,8 @@
 //! Runs a segment's reads on this replica, within the room that their sender has for the replies.
 //!
 //! Each first gets a moment on its caller's thread, which is enough for nearly all. One that needs more waits for a
-//! thread and for memory, in the lane of its kind: a leader whose heartbeats wait for a read is deposed, and small reads
-//! must not queue behind long ones.
+//! thread and for memory, in the lane of its kind: a leader whose heartbeats wait for a read is deposed, and small
+//! reads must not queue behind long ones.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -25,9 +25,9 @@ use crate::psync::{PsyncFeed, PsyncPosition};
 use crate::reading::Reader;
 use crate::receipts::Receipts;
 use crate::replica_lag::ReplicaLag;
+use crate::replica_memory::ReplicaMemory;
 use crate::scripts::{Runner, ScriptServer, Scripts};
 use crate::slots::{SlotGate, Slots};
-use crate::upkeep::memory::ReplicaMemory;
 use crate::watch::Watches;
 use crate::witness::Witness;
 

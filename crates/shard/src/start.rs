@@ -16,18 +16,19 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tonic::service::Routes;
 
+use crate::admit_large::clear_leftovers;
 use crate::apply::{ShardMachine, SkippingMachine};
 use crate::client_events::{ClientNotifier, TrackingProgress};
 use crate::consistency::{self, ComparedReplica, ConsistencyService};
-use crate::large_writes::{self, LargeWrites};
+use crate::large_writes::LargeWrites;
 use crate::long_commands::hand_over_during_long_work;
 use crate::moving::{self, MigrateService, MigrationHost, MigrationShard};
 use crate::reading::Reader;
 use crate::replica_lag::ReplicaLag;
+use crate::replica_memory::ReplicaMemory;
 use crate::scripts::{ClusterRules, ScriptServer, Scripts, ShardScriptHost};
 use crate::shard::Shard;
 use crate::slots::Slots;
-use crate::upkeep::memory::ReplicaMemory;
 use crate::upkeep::{clock_check, expiry, free, indexes};
 
 /// What a replica is started with.
@@ -185,7 +186,7 @@ impl Shard {
     pub fn start_upkeep(self: &Arc<Shard>, tasks: &Supervisor) {
         tasks.spawn(expiry::run(self.clone()));
         tasks.spawn(clock_check::run(self.clone()));
-        tasks.spawn(large_writes::clear_leftovers(self.clone()));
+        tasks.spawn(clear_leftovers(self.clone()));
     }
 
     /// Makes a standalone node's replica one that others can join.

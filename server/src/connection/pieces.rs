@@ -1,4 +1,5 @@
-//! Sends a pipeline in pieces, one after the other, if it is too long for one transaction or its replies for their room.
+//! Sends a pipeline in pieces, one after the other, if it is too long for one transaction or its replies for their
+//! room.
 //!
 //! A pipeline promises order, not atomicity. Between its pieces, other clients get their keys, and its replies are
 //! written instead of piling up.

@@ -17,8 +17,8 @@ use crate::node::Node;
 const INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// A client has stalled if it has neither read its replies nor gone on with its request for this long: while others wait
-/// for memory, and when the process is about to run out of it.
+/// A client has stalled if it has neither read its replies nor gone on with its request for this long: while others
+/// wait for memory, and when the process is about to run out of it.
 const STALLED_MS_MIN: u64 = 30_000;
 const STALLED_WHEN_SHORT_MS_MIN: u64 = 1_000;
 

@@ -101,7 +101,8 @@ impl Flags {
     pub const GATHERS: Flags = Flags(1 << 42);
     /// Not in Redis: a read that needs memory in proportion to its keys, whatever it returns (SORT_RO, DUMP).
     pub const COPIES: Flags = Flags(1 << 43);
-    /// Not in Redis: a fast write that takes long with a large count, which is its third argument or follows COUNT (SPOP).
+    /// Not in Redis: a fast write that takes long with a large count, which is its third argument or follows COUNT
+    /// (SPOP).
     pub const COUNTS: Flags = Flags(1 << 44);
     /// Not in Redis: its connection may keep its arguments (SUBSCRIBE, WATCH).
     pub const KEEPS_NAMES: Flags = Flags(1 << 45);

@@ -1,7 +1,7 @@
 //! Reserves the memory for a request's replies before they exist (decision 0051).
 //!
-//! A request is sent with the room that its connection usually needs. If that is too little, nothing is executed, and it
-//! is sent again when more is reserved.
+//! A request is sent with the room that its connection usually needs. If that is too little, nothing is executed, and
+//! it is sent again when more is reserved.
 
 use std::sync::Arc;
 

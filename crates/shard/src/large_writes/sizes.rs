@@ -1,13 +1,13 @@
 //! When a write counts as large. A simulation has no large values, so it can shrink these sizes.
 
 /// In bytes of a request's records.
-pub(super) struct Sizes {
+pub(crate) struct Sizes {
     /// A smaller request passes the others.
-    pub(super) large_min: usize,
+    pub(crate) large_min: usize,
     /// From here on, the records travel in parts.
-    pub(super) staged_min: usize,
+    pub(crate) staged_min: usize,
     /// One of these.
-    pub(super) part: usize,
+    pub(crate) part: usize,
 }
 
 #[cfg(feature = "sim")]
@@ -20,7 +20,7 @@ pub fn stage_small_writes() {
 }
 
 #[inline]
-pub(super) fn sizes() -> Sizes {
+pub(crate) fn sizes() -> Sizes {
     #[cfg(feature = "sim")]
     if ARE_SHRUNK.get().is_some() {
         return Sizes { large_min: 32, staged_min: 32, part: 24 };

@@ -5,8 +5,8 @@
 //! a shortened entry  SHORTENED_BYTE, id, offset of the records, the entry without them
 //! ```
 //!
-//! Numbers have eight bytes, the lowest first. A part at offset 0 replaces what was staged, and one that does not continue
-//! it is ignored. The unit of a checkpoint is one part with all that has arrived.
+//! Numbers have eight bytes, the lowest first. A part at offset 0 replaces what was staged, and one that does not
+//! continue it is ignored. The unit of a checkpoint is one part with all that has arrived.
 //!
 //! Invariant: the stage depends on the log alone, so all replicas execute a shortened entry, or all skip it.
 
@@ -70,7 +70,7 @@ fn split<const N: usize>(payload: &[u8]) -> Result<([u64; N], &[u8]), Unreadable
 }
 
 /// The payload of a part. Without records, it clears the stage.
-pub(super) fn part(id: u64, records: &[u8], range: Range<usize>) -> Bytes {
+pub(crate) fn part(id: u64, records: &[u8], range: Range<usize>) -> Bytes {
     let header = header(PART_BYTE, &[id, records.len() as u64, range.start as u64]);
     [&header, &records[range]].concat().into()
 }

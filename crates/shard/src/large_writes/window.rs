@@ -45,7 +45,7 @@ impl WriteWindow {
     }
 
     /// Waits for a place in a window that is only as wide as this round trip needs.
-    pub(super) async fn enter_for(
+    pub(crate) async fn enter_for(
         self,
         bytes: usize,
         round_trip: Duration,

@@ -69,8 +69,8 @@ impl Segment {
         }
     }
 
-    /// Its response for the node that forwarded it, without the id, and apart from it the replies. The shard had applied
-    /// all entries up to `before` when the request arrived.
+    /// Its response for the node that forwarded it, without the id, and apart from it the replies. The shard had
+    /// applied all entries up to `before` when the request arrived.
     pub fn into_response_message(
         mut self,
         before: u64,

@@ -37,6 +37,7 @@ pub use self::replies::Replies;
 pub use self::response::{Outcome, Response, Seen, UnknownCause};
 pub use self::room::FREE_ROOM_BYTES;
 pub use self::segment::Segment;
+pub(crate) use self::segment::Staged;
 pub use self::ticket::{BlockedNote, Blocking, Ending, Ticket};
 pub use self::user::{DEFAULT_USER, ScriptUser, UserName};
 use crate::long_commands::copying_in_turn;

@@ -16,7 +16,8 @@ pub struct Response {
     pub outcome: Outcome,
     /// The encoded replies, in the order of the commands.
     pub out: Replies,
-    /// With [`Outcome::Partial`] and [`Outcome::TooLong`]: the room that the next record needs; 0: that is not the reason.
+    /// With [`Outcome::Partial`] and [`Outcome::TooLong`]: the room that the next record needs; 0: that is not the
+    /// reason.
     pub wanted_bytes: usize,
     /// The memory of a long read, until its replies are with their sender.
     pub held: Option<Held>,

@@ -3,11 +3,11 @@
 use keyspace::across::Reach;
 use metrics::errors::ErrorCounts;
 use resp::Reply;
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 use super::{Deliveries, Ending, OpKind, Outcome, Request, Response, SegmentReceiver};
 use crate::across::Claim;
-use crate::large_writes::Staged;
 
 /// A connection has one, and uses its buffers again and again. So it has at most one request in flight.
 #[derive(Default)]
@@ -30,6 +30,12 @@ pub struct Segment {
     pub(crate) staged: Option<Box<Staged>>,
     /// Its last run on a draft had effects.
     pub(crate) has_effects: bool,
+}
+
+/// Says of a segment that its records are on the stage, and keeps them there.
+pub(crate) struct Staged {
+    pub(crate) id: u64,
+    pub(crate) _turn: OwnedMutexGuard<()>,
 }
 
 impl Segment {

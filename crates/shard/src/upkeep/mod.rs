@@ -5,4 +5,3 @@ pub(crate) mod expiry;
 pub(crate) mod free;
 mod graph_files;
 pub(crate) mod indexes;
-pub(crate) mod memory;
