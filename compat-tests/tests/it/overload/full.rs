@@ -137,7 +137,11 @@ fn the_names_that_clients_keep_have_a_limit() {
         assert!(info(&mut other, "mem_clients_normal") > 16 * MB);
         assert_eq!(other.call(&["WATCH", "k"]).text(), "OK");
         drop(client);
-        wait::until_true("its names to go", LIMIT, || info(&mut other, "mem_clients_normal") < MB);
+        // It leaves the list of clients before its names are freed.
+        wait::until_true("its names to go", LIMIT, || {
+            let is_empty = |line: &str| line.contains(r#"account="names""#) && line.ends_with(" 0");
+            http::get(node.port, "/metrics").is_some_and(|page| page.lines().any(is_empty))
+        });
     }
 }
 
