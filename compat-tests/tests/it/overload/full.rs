@@ -121,7 +121,10 @@ fn a_result_that_does_not_fit_is_refused_before_it_is_built() {
     expect_oom(&client.call(&[vec!["SADD", "k"], vec!["a"; 1_800_000]].concat()));
     let padding = client.call(&["EVAL", "return redis.call('SETBIT', 'k', 4e9, 1)", "1", "k"]);
     expect_oom(&padding);
-    assert_eq!(client.call(&["SETRANGE", "k", "30000000", "x"]).integer(), 30_000_001);
+    wait::until_true("the memory of those commands to return to the system", LIMIT, || {
+        !client.call(&["SETRANGE", "k", "30000000", "x"]).is_error()
+    });
+    assert_eq!(client.call(&["STRLEN", "k"]).integer(), 30_000_001);
     assert!(node.process.peak_bytes() < 256 << 20, "{} bytes", node.process.peak_bytes());
 }
 
