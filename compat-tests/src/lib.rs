@@ -5,6 +5,7 @@
 //! killed when the value that started it is dropped.
 
 pub mod balancer;
+pub mod bare_sync;
 pub mod cgroup;
 pub mod client;
 pub mod clients;

@@ -19,7 +19,7 @@ use self::load::{Load, MB};
 use crate::gray::Testbed;
 use crate::machines::{LIMIT, Machines};
 use crate::random::Random;
-use crate::{cgroup, ports, wait};
+use crate::{bare_sync, cgroup, ports, wait};
 
 const MACHINES: usize = 3;
 const SHARDS: usize = 3;
@@ -51,6 +51,8 @@ pub struct Cost {
     pub set: Duration,
     /// Their longest GET or HGETALL.
     pub read: Duration,
+    /// The longest that a write and sync of another program took on the machines' disk.
+    pub bare_sync: Duration,
     /// The most resident memory of a machine.
     pub peak_mb: u64,
     /// The most that one has added.
@@ -103,7 +105,9 @@ impl Overload {
         processes.iter().for_each(|it| it.reset_peak());
         let (before, bystanders, began) =
             (processes.map(|it| it.resident_bytes()), &Bystanders::default(), Instant::now());
-        std::thread::scope(|scope| {
+        let probe = self.testbed.machines.data_dir(0).with_file_name("probe");
+        let bare_sync = std::thread::scope(|scope| {
+            let bare_sync = scope.spawn(|| bare_sync::longest(&probe, &bystanders.is_over));
             for machine in 0..MACHINES {
                 scope.spawn(move || bystanders.write(&self.load.ports, machine));
                 scope.spawn(move || bystanders.read(&self.load.ports, machine));
@@ -126,6 +130,7 @@ impl Overload {
                 "{failed} cases failed; held: {:?}",
                 self.metric("ringfort_memory_held_bytes")
             );
+            bare_sync.join().expect("the disk works")
         });
         let (time, peaks) = (began.elapsed(), processes.map(|it| it.peak_bytes()));
         assert_eq!(self.metric("ringfort_raft_term"), terms, "load has caused an election");
@@ -142,7 +147,8 @@ impl Overload {
         );
         let [set, read] = [&bystanders.longest_set, &bystanders.longest_read]
             .map(|it| Duration::from_micros(it.load(Ordering::Relaxed)));
-        Cost { time, set, read, peak_mb: peaks.into_iter().max().unwrap_or(0) >> 20, extra_mb }
+        let peak_mb = peaks.into_iter().max().unwrap_or(0) >> 20;
+        Cost { time, set, read, bare_sync, peak_mb, extra_mb }
     }
 
     fn metric(&self, name: &str) -> Vec<f64> {

@@ -13,7 +13,7 @@
 //!   of a slot that moves, and imported ones.
 //!
 //! Even one result can be more than a machine has left. So an entry also has a *ceiling* for the growth of the data,
-//! and a handler spends the memory of what it builds from the room below that. These charges are a format of level 5.
+//! and a handler spends the memory of what it builds from what is left below that. These charges are a format of level 5.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -56,7 +56,7 @@ pub(crate) const OUT_OF_MEMORY: Reply<'static> = Shortage::Memory.reply();
 pub(crate) enum BudgetExceeded {
     Bytes,
     Work,
-    Room,
+    Ceiling,
 }
 
 impl From<BudgetExceeded> for Reply<'static> {
@@ -68,7 +68,7 @@ impl From<BudgetExceeded> for Reply<'static> {
             BudgetExceeded::Work => {
                 "ERR the command would keep the shard busy for too long: ask for less in one command or pipeline"
             }
-            BudgetExceeded::Room => {
+            BudgetExceeded::Ceiling => {
                 "OOM a machine has too little memory left for the result of this command: store less at once, or give \
                  the machines more memory"
             }
@@ -84,7 +84,7 @@ pub(crate) struct Budget {
     work: Cell<u64>,
     bytes: Cell<usize>,
     /// What is left below the ceiling.
-    room: Cell<usize>,
+    headroom: Cell<usize>,
     is_exceeded: Cell<bool>,
 }
 
@@ -95,7 +95,7 @@ impl Budget {
             work_max: Cell::new(WORK_MAX),
             work: Cell::new(0),
             bytes: Cell::new(0),
-            room: Cell::new(usize::MAX),
+            headroom: Cell::new(usize::MAX),
             is_exceeded: Cell::new(false),
         }
     }
@@ -104,26 +104,26 @@ impl Budget {
     pub(crate) fn spend_bytes(&self, bytes: usize) -> Result<(), BudgetExceeded> {
         self.bytes.set(self.bytes.get().saturating_add(bytes));
         self.check(self.bytes.get() <= BYTES_MAX || self.is_lifted(), BudgetExceeded::Bytes)?;
-        self.spend_room(bytes)
+        self.spend_memory(bytes)
     }
 
     /// Counts memory that only the ceiling limits, before it is allocated.
     #[inline]
-    pub(crate) fn spend_room(&self, bytes: usize) -> Result<(), BudgetExceeded> {
-        let left = self.room.get().checked_sub(bytes);
-        self.room.set(left.unwrap_or(0));
-        self.check(left.is_some() || self.is_lifted(), BudgetExceeded::Room)
+    pub(crate) fn spend_memory(&self, bytes: usize) -> Result<(), BudgetExceeded> {
+        let left = self.headroom.get().checked_sub(bytes);
+        self.headroom.set(left.unwrap_or(0));
+        self.check(left.is_some() || self.is_lifted(), BudgetExceeded::Ceiling)
     }
 
     /// Whether so much memory could be spent. It saves an exact count.
     #[inline]
-    pub(crate) fn has_room(&self, bytes: usize) -> bool {
-        bytes <= self.room.get()
+    pub(crate) fn has_headroom(&self, bytes: usize) -> bool {
+        bytes <= self.headroom.get()
     }
 
-    /// Sets the room of the command that has begun.
-    pub(crate) fn set_room(&self, bytes: usize) {
-        self.room.set(bytes);
+    /// Sets the headroom of the command that has begun.
+    pub(crate) fn set_headroom(&self, bytes: usize) {
+        self.headroom.set(bytes);
     }
 
     /// Counts steps, before they are made.
@@ -168,7 +168,7 @@ impl Budget {
         self.work_max.set(work_max);
         self.work.set(0);
         self.bytes.set(0);
-        self.room.set(usize::MAX);
+        self.headroom.set(usize::MAX);
         self.is_exceeded.set(false);
     }
 
@@ -233,8 +233,8 @@ impl Allowance {
         self.growth_max.is_some()
     }
 
-    /// The room below the ceiling; negative above it.
-    pub(crate) fn room(&self, growth: i64) -> Option<i64> {
+    /// What is left below the ceiling; negative above it.
+    pub(crate) fn headroom(&self, growth: i64) -> Option<i64> {
         self.ceiling.map(|ceiling| ceiling.saturating_sub(growth))
     }
 

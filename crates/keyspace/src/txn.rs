@@ -71,11 +71,11 @@ impl<'a> Txn<'a> {
     fn begin_expanding(&mut self, spec: &Spec, is_in_transaction: bool) -> bool {
         let (allowance, growth) = (&self.writer.allowance, self.writer.growth);
         let may_refuse = spec.flags.has(Flags::DENYOOM);
-        let room = allowance.room(growth).filter(|_| may_refuse);
-        self.counts_growth = allowance.counts_growth() || room.is_some();
-        if let Some(room) = room {
-            let Ok(room) = usize::try_from(room) else { return false };
-            self.view.budget().set_room(room);
+        let headroom = allowance.headroom(growth).filter(|_| may_refuse);
+        self.counts_growth = allowance.counts_growth() || headroom.is_some();
+        if let Some(headroom) = headroom {
+            let Ok(headroom) = usize::try_from(headroom) else { return false };
+            self.view.budget().set_headroom(headroom);
         }
         allowance.admits_growth(growth, is_in_transaction || !may_refuse)
     }
@@ -118,11 +118,11 @@ impl<'a> Txn<'a> {
         }
     }
 
-    /// Spends the room for padding the string at `key` to this length.
+    /// Spends the memory for padding the string at `key` to this length.
     pub(crate) fn spend_padding(&self, key: &[u8], len_min: usize) -> Result<(), Reply<'static>> {
-        if !self.budget().has_room(len_min) {
+        if !self.budget().has_headroom(len_min) {
             let len = self.view.string(key)?.map_or(0, |value| value.len());
-            self.budget().spend_room(len_min.saturating_sub(len))?;
+            self.budget().spend_memory(len_min.saturating_sub(len))?;
         }
         Ok(())
     }
@@ -291,7 +291,7 @@ impl<'a> Txn<'a> {
         key: &[u8],
         sketch: T,
     ) -> Result<(), BudgetExceeded> {
-        self.budget().spend_room(sketch.content_bytes())?;
+        self.budget().spend_memory(sketch.content_bytes())?;
         self.put(key, sketch, Ttl::Clear);
         Ok(())
     }
@@ -373,7 +373,7 @@ impl<'a> Txn<'a> {
         let Some(found) = self.view.peek_at(from) else { return Ok(false) };
         let packed = found.copied(to.key);
         let bytes = if self.counts_growth { self.weight(&packed) } else { 0 };
-        self.budget().spend_room(bytes)?;
+        self.budget().spend_memory(bytes)?;
         self.grow_by_replacing(to, || bytes);
         self.insert(to, packed);
         Ok(true)

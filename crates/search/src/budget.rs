@@ -22,9 +22,9 @@ const QUICK_STEPS: u64 = 4_000_000;
 /// Bytes of results, and of the sets from which they are computed.
 const BYTES_MAX: usize = 512 << 20;
 
-/// The steps and the time of a query for which writes wait.
-const BRIEF_STEPS: u64 = 30_000_000;
-const BRIEF_TIME_MAX: Duration = Duration::from_millis(50);
+/// The steps and the time of a query for which writes wait. They wait for such queries of all clients in turn.
+const BRIEF_STEPS: u64 = 8_000_000;
+const BRIEF_TIME_MAX: Duration = Duration::from_millis(10);
 
 /// The steps and bytes that are left.
 pub struct Budget {
@@ -42,7 +42,7 @@ impl Budget {
         Budget { until: Some(Instant::now() + TIME_MAX), ..Budget::counted() }
     }
 
-    /// Some tens of milliseconds, for [`Moment::Briefly`](crate::Moment::Briefly).
+    /// About ten milliseconds, for [`Moment::Briefly`](crate::Moment::Briefly).
     pub fn brief() -> Budget {
         let until = Some(Instant::now() + BRIEF_TIME_MAX);
         Budget { steps: Cell::new(BRIEF_STEPS), until, ..Budget::counted() }

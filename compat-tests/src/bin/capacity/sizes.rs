@@ -7,7 +7,7 @@ use compat_tests::client::Client;
 use compat_tests::fleet::{AS_DEPLOYED, Fleet};
 use compat_tests::machines::{PASSWORD, log_in};
 use compat_tests::resp::Value;
-use compat_tests::wait;
+use compat_tests::{bare_sync, wait};
 
 use crate::writers::{Data, KEY_BYTES, Writer};
 use crate::{Outcome, usage};
@@ -192,7 +192,7 @@ impl Run {
                 }
                 most
             });
-            let sync = scope.spawn(|| usage::longest_sync(&probe, is_stopped));
+            let sync = scope.spawn(|| bare_sync::longest(&probe, is_stopped));
             let begun = Instant::now();
             work(fleet, data);
             let took = begun.elapsed();

@@ -35,18 +35,20 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<(), String>
     let (seed, overload) = (random::seed(), Overload::start(divisor));
     println!("COMPAT_SEED={seed}; each machine has {} MB\n", overload.limit_bytes >> 20);
     println!(
-        "| cases | seconds | longest SET, ms | longest read, ms | peak, MB | added, MB |\n|---|--:|--:|--:|--:|--:|"
+        "| cases | seconds | longest SET, ms | longest read, ms | bare sync, ms | peak, MB | added, MB |\n\
+         |---|--:|--:|--:|--:|--:|--:|"
     );
     let round = |cases: &[&Case]| {
         let names = cases.iter().map(|case| case.name).collect::<Vec<_>>().join(" + ");
         let round = std::panic::AssertUnwindSafe(|| overload.round(cases));
-        let Cost { time, set, read, peak_mb, extra_mb } =
+        let Cost { time, set, read, bare_sync, peak_mb, extra_mb } =
             std::panic::catch_unwind(round).map_err(|_| format!("FAILED: {names}"))?;
         println!(
-            "| {names} | {:.1} | {} | {} | {peak_mb} | {extra_mb} |",
+            "| {names} | {:.1} | {} | {} | {} | {peak_mb} | {extra_mb} |",
             time.as_secs_f64(),
             set.as_millis(),
-            read.as_millis()
+            read.as_millis(),
+            bare_sync.as_millis()
         );
         Ok::<_, String>(if cases[0].holds_writes { read } else { set.max(read) })
     };

@@ -132,7 +132,8 @@ fn a_result_that_does_not_fit_is_refused_before_it_is_built() {
 fn the_names_that_clients_keep_have_a_limit() {
     let node = Standalone::start(&["memory-limit=256mb"]);
     let (mut other, name) = (node.client(), |n| format!("{n:04}{}", "x".repeat(100_000)));
-    for command in [&["SUBSCRIBE"][..], &["PSUBSCRIBE"], &["WATCH"]] {
+    let tracking = ["CLIENT", "TRACKING", "ON", "BCAST", "PREFIX"];
+    for command in [&["SUBSCRIBE"][..], &["PSUBSCRIBE"], &["WATCH"], &tracking] {
         let mut client = node.client();
         let refusal =
             (0..2_000).map(|n| client.call(&[command, &[&name(n)]].concat())).find(Value::is_error);

@@ -58,3 +58,23 @@ fn init_warns_of_a_maxmemory_that_does_not_fit_the_machines() {
         machines.admin(0, "init --shards 3 --set maxmemory=500mb --password-file password");
     assert_eq!(output.matches("lower maxmemory").count(), HOSTS, "{output}");
 }
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn a_write_must_fit_the_replica_with_the_least_memory() {
+    let mut testbed = Testbed::new(Machines::create(HOSTS, HOSTS), HOSTS);
+    testbed.form_with(1, "--single-redis");
+    let leader = testbed.leader_of(0);
+    let (small, other) = ((leader + 1) % HOSTS, (leader + 2) % HOSTS);
+    let _limit = cgroup::Limit::memory(testbed.machines.started(small).id(), 512 << 20);
+    let mut client = testbed.machines.client(other);
+    wait::until_true("the leader to know the limit", LIMIT, || {
+        let reply = client.call(&["SETRANGE", "padded", "200000000", "x"]).to_string();
+        client.call(&["DEL", "padded"]);
+        reply.contains("OOM ")
+    });
+    let refusal = client.call(&[vec!["SADD", "k"], vec!["a"; 4_000_000]].concat()).to_string();
+    assert!(refusal.contains("OOM "), "{refusal}");
+    assert_eq!(client.call(&["SADD", "k", "a"]).integer(), 1);
+    testbed.machines.process(small).expect_running();
+}

@@ -123,7 +123,7 @@ fn bitop(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         sources = without_idle_repeats(keys, &sources);
     }
     // The result, and one copy of it at a time.
-    txn.budget().spend_room(2 * longest(&sources))?;
+    txn.budget().spend_memory(2 * longest(&sources))?;
     let result = combined(operation, &sources);
     let length = result.len();
     if result.is_empty() {

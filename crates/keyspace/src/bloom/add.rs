@@ -109,7 +109,7 @@ fn spend_on_growth(budget: &Budget, filter: &Bloom, items: usize) -> Result<u64,
     let (bytes, item_steps) = filter.forecast(items as u64);
     let charged = charged_growth(filter.bytes(), bytes);
     budget.spend_bytes(charged)?;
-    budget.spend_room(bytes.saturating_sub(filter.bytes()) as usize - charged)?;
+    budget.spend_memory(bytes.saturating_sub(filter.bytes()) as usize - charged)?;
     Ok(item_steps.saturating_mul(items as u64))
 }
 

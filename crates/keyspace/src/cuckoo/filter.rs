@@ -208,7 +208,7 @@ impl Cuckoo {
             let charged = |bytes| charged_growth(undo.bytes, bytes);
             let charged = charged(self.bytes + bytes) - charged(self.bytes);
             budget.spend_bytes(charged)?;
-            budget.spend_room(bytes as usize - charged)?;
+            budget.spend_memory(bytes as usize - charged)?;
             self.grow().expect("its size was checked");
             self.last_mut().insert(place).expect("a new layer has free slots");
         }

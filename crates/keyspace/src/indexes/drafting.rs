@@ -27,7 +27,7 @@ type Answer<T = Reply<'static>> = Result<T, Reply<'static>>;
 pub const LATER_SEARCH: &str = "LATERSEARCH ";
 
 /// The searches of one draft are not even tried after this time.
-const SEARCHING_MAX: Duration = Duration::from_millis(50);
+const SEARCHING_MAX: Duration = Duration::from_millis(10);
 
 /// Runs a command of the group Search in a database. `may_defer`: its reply may be [`LATER_SEARCH`].
 pub(crate) fn run_on_draft(

@@ -80,7 +80,7 @@ fn arrinsert(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
 }
 
 fn read_values(txn: &Txn<'_>, arguments: &[&[u8]]) -> Result<Vec<Node>, Reply<'static>> {
-    arguments.iter().try_for_each(|argument| parse::spend_room(txn.budget(), argument))?;
+    arguments.iter().try_for_each(|argument| parse::spend_memory(txn.budget(), argument))?;
     arguments.iter().map(|argument| parse::value(argument)).collect()
 }
 

@@ -36,7 +36,7 @@ mod toggle;
 
 use resp::Reply;
 
-pub(crate) use self::parse::spend_room;
+pub(crate) use self::parse::spend_memory;
 use crate::access::View;
 use crate::command::{Arg, ArgKind, Command, Group, Keys, Spec, level};
 use crate::psync::Repeat;

@@ -30,7 +30,7 @@ pub(super) fn whole_value(argument: &[u8]) -> Result<Node, Reply<'static>> {
 }
 
 /// Spends the memory that the value of a text will take, before it is read.
-pub(crate) fn spend_room(budget: &Budget, text: &[u8]) -> Result<(), BudgetExceeded> {
+pub(crate) fn spend_memory(budget: &Budget, text: &[u8]) -> Result<(), BudgetExceeded> {
     let (mut bytes, mut is_in_string, mut is_escaped) = (0_usize, false, false);
     for byte in text {
         bytes = bytes.saturating_add(match byte {
@@ -44,7 +44,7 @@ pub(crate) fn spend_room(budget: &Budget, text: &[u8]) -> Result<(), BudgetExcee
         is_in_string ^= *byte == b'"' && !is_escaped;
         is_escaped = is_in_string && *byte == b'\\' && !is_escaped;
     }
-    budget.spend_room(bytes)
+    budget.spend_memory(bytes)
 }
 
 impl<'de> Deserialize<'de> for Node {

@@ -138,7 +138,7 @@ impl<'k> Change<'k> {
         is_first: bool,
     ) -> Result<Change<'k>, Reply<'static>> {
         let document = find(txn, key)?;
-        parse::spend_room(txn.budget(), value)?;
+        parse::spend_memory(txn.budget(), value)?;
         let value = parse::value(value)?;
         let target = match document {
             None if condition == Condition::Existing => Target::Nothing,

@@ -13,6 +13,6 @@ pub(super) fn put(document: &Document, out: &mut Vec<u8>) {
 /// Reads a document.
 pub(super) fn read(parts: &mut Parts<'_, '_>) -> Result<Document, Fault> {
     let text = parts.elements()?;
-    parts.spend(|budget| json::spend_room(budget, &text))?;
+    parts.spend(|budget| json::spend_memory(budget, &text))?;
     json::load(&text).ok_or("a JSON document is damaged")
 }

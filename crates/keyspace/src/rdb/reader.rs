@@ -89,8 +89,8 @@ impl<'p> Reader<'p> {
         })
     }
 
-    fn spend_room(&mut self, bytes: usize) -> Result<(), Fault> {
-        if self.budget.is_some() { self.spend(|budget| budget.spend_room(bytes)) } else { Ok(()) }
+    fn spend_memory(&mut self, bytes: usize) -> Result<(), Fault> {
+        if self.budget.is_some() { self.spend(|budget| budget.spend_memory(bytes)) } else { Ok(()) }
     }
 
     /// The sum of [`Reader::spend_bytes`], also without a budget.
@@ -168,7 +168,7 @@ impl<'p> Reader<'p> {
     /// A string whose elements are each given a place of their own, which takes far more memory.
     pub(super) fn elements(&mut self) -> Result<Cow<'p, [u8]>, Fault> {
         let bytes = self.text_of_elements()?;
-        self.spend_room(bytes.len() * ELEMENTS_FACTOR).map(|()| bytes)
+        self.spend_memory(bytes.len() * ELEMENTS_FACTOR).map(|()| bytes)
     }
 
     /// The same for a caller that spends the room of the elements itself.
@@ -180,7 +180,7 @@ impl<'p> Reader<'p> {
     fn string_times(&mut self, factor: usize) -> Result<Cow<'p, [u8]>, Fault> {
         let number =
             |number: i64| Cow::Owned(itoa::Buffer::new().format(number).as_bytes().to_vec());
-        self.spend_room(HASH_FIELD_BYTES)?;
+        self.spend_memory(HASH_FIELD_BYTES)?;
         Ok(match self.byte()? {
             STRING_I8 => number(i8::from_le_bytes(self.array()?).into()),
             STRING_I16 => number(i16::from_le_bytes(self.array()?).into()),
@@ -189,7 +189,7 @@ impl<'p> Reader<'p> {
             first => {
                 let length = self.length_after(first)?;
                 let bytes = self.bytes(length)?;
-                self.spend_room(bytes.len())?;
+                self.spend_memory(bytes.len())?;
                 Cow::Borrowed(bytes)
             }
         })
@@ -209,7 +209,7 @@ impl<'p> Reader<'p> {
         // A length that the input cannot have is an error of the payload, not of the budget.
         if lzf::may_reach(input, length) {
             self.spend_bytes(length.saturating_sub(input.len() * EXPANSION_FREE) * factor)?;
-            self.spend_room(length)?;
+            self.spend_memory(length)?;
         }
         lzf::decompress(input, length)
     }

@@ -76,7 +76,7 @@ impl Set {
             budget.spend_work(steps)?;
         }
         let is_new = self.add(member, limits);
-        budget.spend_room(if is_new { member.len() + SET_MEMBER_BYTES } else { 0 })?;
+        budget.spend_memory(if is_new { member.len() + SET_MEMBER_BYTES } else { 0 })?;
         Ok(is_new)
     }
 

@@ -209,7 +209,7 @@ pub(super) const ZDIFFSTORE: Command = Command {
 
 fn combine_store(txn: &mut Txn<'_>, args: Args<'_>, form: Form) -> Answer<'static> {
     let query = Query::read(txn, &args[2..], Form { stores: true, ..form })?;
-    txn.budget().spend_room(query.scratch_len(form.operation) * SCRATCH_BYTES)?;
+    txn.budget().spend_memory(query.scratch_len(form.operation) * SCRATCH_BYTES)?;
     let result = build(txn, &query.run(form.operation))?;
     Ok(store(txn, args[1], result))
 }

@@ -207,7 +207,7 @@ fn zrangestore(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let mut pairs = Vec::new();
     if let Some(zset) = txn.data::<Zset>(args[2])? {
         let ranks = query.ranks(zset);
-        txn.budget().spend_room(ranks.len() * SCRATCH_BYTES)?;
+        txn.budget().spend_memory(ranks.len() * SCRATCH_BYTES)?;
         pairs.extend(zset.pairs(ranks, false));
     }
     let result = build(txn, &pairs)?;
@@ -220,7 +220,7 @@ pub(crate) fn build(
     pairs: &[(StringValue<'_>, f64)],
 ) -> Result<Option<(usize, Zset)>, BudgetExceeded> {
     txn.budget()
-        .spend_room(pairs.iter().map(|(member, _)| member.len() + ZSET_MEMBER_BYTES).sum())?;
+        .spend_memory(pairs.iter().map(|(member, _)| member.len() + ZSET_MEMBER_BYTES).sum())?;
     Ok((!pairs.is_empty()).then(|| (pairs.len(), Zset::from_sorted(pairs, &txn.limits()))))
 }
 

@@ -116,21 +116,25 @@ fn many_ids_do_not_ask_each_of_many_groups() {
     assert_eq!(world.words("XPENDING k 7 - + 10"), Reply::Array(Vec::new()));
 }
 
+/// Short commands that make large sketches, each after its setup.
+const LARGE_SKETCHES: [(&str, &str); 7] = [
+    ("SET a b", "BF.RESERVE k 0.01 1000000"),
+    ("SET a b", "BF.INSERT k CAPACITY 1000000 ITEMS a"),
+    ("BF.RESERVE k 0.01 1 EXPANSION 1000000", "BF.MADD k a b"),
+    ("SET a b", "CF.RESERVE k 1000000"),
+    ("CF.RESERVE k 1024 EXPANSION 1024", "CF.INSERT k ITEMS a a a a a"),
+    ("SET a b", "CMS.INITBYDIM k 100000 5"),
+    ("SET a b", "TOPK.RESERVE k 50000"),
+];
+
 #[test]
 fn a_pipeline_of_writes_that_expand_is_refused_at_the_limit() {
     let cases = [
-        ("SET a b", "BF.RESERVE k 0.01 1000000"),
-        ("SET a b", "BF.INSERT k CAPACITY 1000000 ITEMS a"),
-        ("BF.RESERVE k 0.01 1 EXPANSION 1000000", "BF.MADD k a b"),
-        ("SET a b", "CF.RESERVE k 1000000"),
-        ("CF.RESERVE k 1024 EXPANSION 1024", "CF.INSERT k ITEMS a a a a a"),
-        ("SET a b", "CMS.INITBYDIM k 100000 5"),
-        ("SET a b", "TOPK.RESERVE k 50000"),
         (LARGE_DIGEST, "TDIGEST.MERGE m 1 k"),
         (ARRAYS, "JSON.SET k $[*] \"<x*1000>\""),
         (ARRAYS, "JSON.ARRAPPEND k $[*] \"<x*1000>\""),
     ];
-    for (setup, command) in cases {
+    for (setup, command) in LARGE_SKETCHES.into_iter().chain(cases) {
         let mut world = prepared(setup);
         world.keyspace.begin_entry(GrowthLimits { max: Some(100_000), ceiling: None });
         assert_eq!(error_of(&run(&mut world, command)), "", "{command}");
@@ -141,19 +145,12 @@ fn a_pipeline_of_writes_that_expand_is_refused_at_the_limit() {
 #[test]
 fn no_sketch_or_document_goes_beyond_the_ceiling() {
     let cases = [
-        ("SET a b", "BF.RESERVE k 0.01 1000000"),
-        ("SET a b", "BF.INSERT k CAPACITY 1000000 ITEMS a"),
-        ("BF.RESERVE k 0.01 1 EXPANSION 1000000", "BF.MADD k a b"),
-        ("SET a b", "CF.RESERVE k 1000000"),
-        ("CF.RESERVE k 1024 EXPANSION 1024", "CF.INSERT k ITEMS a a a a a"),
-        ("SET a b", "CMS.INITBYDIM k 100000 5"),
-        ("SET a b", "TOPK.RESERVE k 50000"),
         ("SET a b", "JSON.SET k $ [<{},*1000>1]"),
         ("JSON.SET k $ []", "JSON.ARRAPPEND k $ <{}_*2000>1"),
         (ARRAYS, "JSON.SET k $[*] \"<x*1000>\""),
     ];
     let limits = GrowthLimits { max: None, ceiling: Some(100_000) };
-    for (setup, command) in cases {
+    for (setup, command) in LARGE_SKETCHES.into_iter().chain(cases) {
         let mut world = prepared(setup);
         world.keyspace.begin_entry(limits);
         assert_refused(&mut world, command, "OOM");

@@ -90,12 +90,12 @@ fn sort(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         return answer(txn, args[1], &options).map(Reply::into_owned);
     };
     let mut builder = ListBuilder::new(NodeLimit::of(&txn.limits()));
-    let (mut count, mut room) = (0, Ok(()));
+    let (mut count, mut spent) = (0, Ok(()));
     let mut push = |value: Option<PatternValue<'_>>| {
         let string = value.map_or(StoredString::EMPTY, |value| value.string);
-        room = room.and_then(|()| txn.budget().spend_room(string.len()));
+        spent = spent.and_then(|()| txn.budget().spend_memory(string.len()));
         match string {
-            _ if room.is_err() => {}
+            _ if spent.is_err() => {}
             StoredString::Int(number) => {
                 builder.push(itoa::Buffer::new().format(number).as_bytes())
             }
@@ -109,7 +109,7 @@ fn sort(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         true => sorted.each_value(txn, &options, push)?,
         false => sorted.values(txn, &options)?.into_iter().for_each(&mut push),
     }
-    room?;
+    spent?;
     match builder.finish() {
         Some(list) => txn.put(destination, list, Ttl::Clear),
         None => {
@@ -442,7 +442,7 @@ fn sorted<'v>(
     let range = options.range(source.len());
     let kept =
         if options.unsorted && options.destination.is_none() { range.len() } else { source.len() };
-    view.budget().spend_room(kept * SCRATCH_BYTES)?;
+    view.budget().spend_memory(kept * SCRATCH_BYTES)?;
     // The order of a set is arbitrary. What is stored, or returned to a script, must not depend on
     // it.
     let for_store = matches!(source, Source::Set(_))
