@@ -18,7 +18,7 @@ pub(crate) async fn off_thread<T: Send + 'static>(
     if !is_large(bytes) {
         return work();
     }
-    match spawn_blocking(work).await {
+    match spawn_blocking(|| base::trimming(work)).await {
         Ok(done) => done,
         Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
         // The runtime is shutting down, and the caller with it.

@@ -14,6 +14,6 @@ mod tick;
 pub use backoff::Backoff;
 pub use burst::wake_after_burst;
 pub use clock::unix_ms;
-pub use memory::{release_memory, release_memory_by, resident_bytes};
+pub use memory::{AllocatorHooks, release_memory, resident_bytes, set_allocator_hooks, trimming};
 pub use supervisor::{Supervisor, spawn};
 pub use tick::{tick, timed_tick};

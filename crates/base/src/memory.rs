@@ -3,7 +3,15 @@
 use std::sync::OnceLock;
 
 /// Only the program knows its allocator.
-static RELEASE: OnceLock<fn()> = OnceLock::new();
+static ALLOCATOR: OnceLock<AllocatorHooks> = OnceLock::new();
+
+/// What the program's allocator can do.
+pub struct AllocatorHooks {
+    /// For [`release_memory`].
+    pub release_memory: fn(),
+    /// For [`trimming`].
+    pub trim_thread: fn(),
+}
 
 /// Its resident memory; 0 on systems without procfs.
 pub fn resident_bytes() -> u64 {
@@ -15,10 +23,18 @@ pub fn resident_bytes() -> u64 {
 
 /// Returns free memory to the system at once, if the program has said how.
 pub fn release_memory() {
-    RELEASE.get().into_iter().for_each(|release| release());
+    ALLOCATOR.get().into_iter().for_each(|hooks| (hooks.release_memory)());
 }
 
-/// Sets what [`release_memory`] calls. Only the first call has an effect.
-pub fn release_memory_by(release: fn()) {
-    RELEASE.get_or_init(|| release);
+/// Runs work with large buffers, and then lets other threads have this one's free memory. An idle thread would
+/// otherwise keep tens of megabytes. It takes some microseconds.
+pub fn trimming<T>(work: impl FnOnce() -> T) -> T {
+    let result = work();
+    ALLOCATOR.get().into_iter().for_each(|hooks| (hooks.trim_thread)());
+    result
+}
+
+/// Only the first call has an effect.
+pub fn set_allocator_hooks(hooks: AllocatorHooks) {
+    ALLOCATOR.get_or_init(|| hooks);
 }

@@ -24,6 +24,11 @@ impl Usage {
     pub(crate) const UNLIMITED: Usage =
         Usage { limit_bytes: usize::MAX / 8, free_bytes: usize::MAX / 8, own_bytes: 0 };
 
+    /// That of this process, by the limits of its system.
+    pub fn now() -> Usage {
+        System::find().usage(0)
+    }
+
     /// For a process with a limit of its own; 0: none.
     pub(crate) fn of_process(limit_bytes: usize, own_bytes: usize) -> Usage {
         let most = Usage::UNLIMITED.limit_bytes;

@@ -33,7 +33,7 @@ use crate::{Level, Pinned, StorageError, StorageResult, UnitId};
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> StorageResult<T> + Send + 'static,
 ) -> StorageResult<T> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = tokio::task::spawn_blocking(|| base::trimming(work)).await;
     done.unwrap_or_else(|ended| Err(StorageError::Stopped(ended.to_string())))
 }
 

@@ -255,7 +255,7 @@ impl GroupReader {
             return self.gather(found);
         }
         let reader = self.clone();
-        let read = tokio::task::spawn_blocking(move || reader.gather(found));
+        let read = tokio::task::spawn_blocking(move || base::trimming(|| reader.gather(found)));
         read.await.map_err(io::Error::other)?
     }
 

@@ -25,6 +25,12 @@ pub(super) fn release() {
     unsafe { mi::mi_collect(true) };
 }
 
+/// Gives the free pages of this thread back to the process. It may have one of 4 MiB for each size of large blocks.
+pub(super) fn trim_thread() {
+    // SAFETY: as above.
+    unsafe { mi::mi_collect(false) };
+}
+
 /// After this time without a [`release`], whichever thread frees memory next does the same.
 pub(super) fn release_after(delay_ms: u16) {
     // SAFETY: the option exists, and other threads only read it, as one word.

@@ -14,18 +14,26 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Other threads return memory only after this time, so in practice never: clients would wait for them.
 const OTHERS_DELAY_MS: u16 = 60_000;
 
-/// A process of this size uses huge pages.
+/// A process of this size uses huge pages, while it has so much more to spare. They make all pages of the allocator
+/// resident, of which each thread may have 40 MB.
 const HUGE_PAGES_FROM_BYTES: u64 = 512 << 20;
+const HUGE_PAGES_FREE_BYTES_MIN: usize = 1 << 30;
 
 /// Starts a thread that does so until the process ends. A task would begin only when the data are loaded.
 pub fn keep_small() -> io::Result<()> {
-    base::release_memory_by(allocator::release);
+    base::set_allocator_hooks(base::AllocatorHooks {
+        release_memory: allocator::release,
+        trim_thread: allocator::trim_thread,
+    });
     allocator::release_after(OTHERS_DELAY_MS);
     let work = || {
         loop {
             std::thread::sleep(INTERVAL);
             allocator::release();
-            allow_huge_pages(base::resident_bytes() >= HUGE_PAGES_FROM_BYTES);
+            allow_huge_pages(
+                base::resident_bytes() >= HUGE_PAGES_FROM_BYTES
+                    && memory::Usage::now().free_bytes >= HUGE_PAGES_FREE_BYTES_MIN,
+            );
         }
     };
     std::thread::Builder::new().name("memory".into()).spawn(work).map(drop)
