@@ -284,7 +284,8 @@ impl View<'_> {
                 elements += if copies { self.elements(found) } else { 0 };
             }
         });
-        let needed = bytes + elements * COPIED_ELEMENT_BYTES;
+        // Few long elements are copied twice: into a buffer, and from there into the chunks of a reply.
+        let needed = bytes + bytes.max(elements * COPIED_ELEMENT_BYTES);
         if copies && self.taken.room.is_some_and(|room| needed > room.bytes) {
             self.taken.stop(Lack::Work(needed));
         }

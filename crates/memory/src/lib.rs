@@ -90,8 +90,8 @@ enum Source {
 /// See the module's documentation.
 pub struct Memory {
     accounts: [AtomicUsize; Account::ALL.len()],
-    /// The part of the accounts that is reserved, and so may not be resident yet.
-    reserved_bytes: AtomicUsize,
+    /// The part of each that is reserved, and so may not be resident yet.
+    reserved: [AtomicUsize; Account::ALL.len()],
     /// The part of them whose holders wait for more.
     waiting_bytes: AtomicUsize,
     /// When the accounts exceed this, the process is measured again.
@@ -138,7 +138,7 @@ impl Memory {
             State { source, configured_bytes: 0, tenants, plan, measured_at, short_at_bytes };
         Memory {
             accounts: Default::default(),
-            reserved_bytes: AtomicUsize::new(0),
+            reserved: Default::default(),
             waiting_bytes: AtomicUsize::new(0),
             measure_at_bytes: AtomicUsize::new(UNMEASURED_BYTES_MAX),
             table_bytes_max: AtomicUsize::new(usize::MAX),
@@ -170,7 +170,7 @@ impl Memory {
 
     /// The part of all accounts that is reserved.
     pub fn reserved_bytes(&self) -> usize {
-        self.reserved_bytes.load(Ordering::Relaxed)
+        self.reserved.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum()
     }
 
     /// The division of the memory, as of a moment ago.

@@ -26,6 +26,7 @@ const SMALL_ONE_IN: usize = 4;
 
 /// See the module's documentation.
 const PATIENCE: Duration = Duration::from_millis(if cfg!(test) { 200 } else { 1_000 });
+const STUCK_MAX: Duration = PATIENCE.saturating_mul(3);
 const SILENCE_MAX: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 60 });
 
 /// How often the first waiter measures the process again. Data that are deleted release nothing here.
@@ -241,7 +242,7 @@ impl Held {
         let change = bytes.wrapping_sub(before);
         memory.accounts[self.account as usize].fetch_add(change, Ordering::SeqCst);
         if self.is_reserved {
-            memory.reserved_bytes.fetch_add(change, Ordering::Relaxed);
+            memory.reserved[self.account as usize].fetch_add(change, Ordering::Relaxed);
         }
         if bytes < before {
             let pool = memory.pool(self.account);
@@ -299,12 +300,23 @@ impl Held {
             let is_hopeless = bytes > plan.usage.limit_bytes
                 || (is_impatient && bytes - self.resident() > obtainable)
                 || hopeful_at.elapsed() >= PATIENCE;
-            if is_hopeless || progress.silence(memory.all_held_bytes()) >= SILENCE_MAX {
+            if is_hopeless
+                || progress.silence(memory.all_held_bytes()) >= self.silence_max(bytes, obtainable)
+            {
                 return Err(NoRoom);
             }
             // It looks again in either case.
             let _ = timeout(RECHECK_INTERVAL, released).await;
         }
+    }
+
+    /// For how long the accounts may stand still. Room that is reserved for replies is of no use to work: its holders
+    /// may be queued behind that.
+    fn silence_max(&self, bytes: usize, obtainable: usize) -> Duration {
+        let for_replies = self.memory.reserved[Account::Replies as usize].load(Ordering::Relaxed);
+        // It is neither released nor free.
+        let is_stuck = self.account == Account::Work && bytes + 2 * for_replies > obtainable;
+        if is_stuck { STUCK_MAX } else { SILENCE_MAX }
     }
 
     /// Whether it waits for memory that only other waiters have, and is the one of them that must be refused: the one
@@ -425,6 +437,14 @@ mod tests {
         let grow = |mut held: Held| async move { held.grow(800 * MB).await };
         let both = futures::future::join_all([450, 450].map(|mb| grow(at_once(&memory, mb))));
         assert_eq!(timeout(SILENCE_MAX / 2, both).await.unwrap(), [Ok(()), Err(NoRoom)]);
+    }
+
+    #[tokio::test]
+    async fn work_does_not_wait_long_for_the_room_of_replies_that_are_queued_behind_it() {
+        let memory = memory();
+        let _queued = at_once(&memory, 300);
+        let work = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Work, 700 * MB));
+        assert!(work.await.unwrap().is_err());
     }
 
     #[tokio::test]

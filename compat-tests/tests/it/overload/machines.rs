@@ -1,5 +1,6 @@
 //! Large writes and the advice on memory, on three machines.
 
+use compat_tests::client::Client;
 use compat_tests::gray::Testbed;
 use compat_tests::machines::{LIMIT, Machines, log_in};
 use compat_tests::{cgroup, wait};
@@ -77,4 +78,42 @@ fn a_write_must_fit_the_replica_with_the_least_memory() {
     assert!(refusal.contains("OOM "), "{refusal}");
     assert_eq!(client.call(&["SADD", "k", "a"]).integer(), 1);
     testbed.machines.process(small).expect_running();
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn a_full_machine_survives_dumps_and_its_restart() {
+    const LIMIT_BYTES: u64 = 1145 << 20;
+    let mut testbed = Testbed::new(Machines::create(1, 1), 1);
+    testbed.form_with(3, "--single-redis --replicas 1");
+    let limit = cgroup::Limit::memory(testbed.machines.started(0).id(), LIMIT_BYTES);
+    let (mut client, value) = (testbed.machines.client(0), "x".repeat(8000));
+    let mut store = |round: usize| {
+        // Entries of many sizes.
+        let (key, fields) = (format!("h{}", round % 12), 10 + round % 91);
+        let pairs = (0..fields).flat_map(|field| [format!("{round}.{field}"), value.clone()]);
+        client.call(&Vec::from_iter(["HSET".into(), key].into_iter().chain(pairs)))
+    };
+    let rounds = (0..4000).position(|round| store(round).is_error()).expect("1.7 GB do not fit");
+    assert!(rounds > 1500, "it was full after {rounds} rounds");
+    let lengths = |client: &mut Client| {
+        Vec::from_iter((0..12).map(|n| client.call(&["HLEN", &format!("h{n}")]).integer()))
+    };
+    let stored = lengths(&mut client);
+    std::thread::scope(|scope| {
+        for (n, mut client) in (0..6).map(|n| (n, testbed.machines.client(0))) {
+            scope.spawn(move || {
+                let reply = client.call(&["DUMP", &format!("h{n}")]);
+                assert!(!reply.is_error() || reply.to_string().contains("OOM "), "{reply}");
+            });
+        }
+    });
+    testbed.machines.kill(0);
+    drop(limit);
+    testbed.machines.start(0);
+    let _limit = cgroup::Limit::memory(testbed.machines.started(0).id(), LIMIT_BYTES);
+    testbed.wait_until_ready();
+    assert_eq!(lengths(&mut testbed.machines.client(0)), stored);
+    let peak = testbed.machines.started(0).peak_bytes();
+    assert!(peak < LIMIT_BYTES - LIMIT_BYTES / 16, "its start took {} MB", peak >> 20);
 }

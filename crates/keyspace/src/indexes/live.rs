@@ -325,10 +325,12 @@ impl LiveIndex {
         let excess = keyspace.data_bytes().saturating_sub(bytes_max);
         if excess > 0 && !limit.evicts && self.bytes() > bytes_before {
             let failure = Some((self.bytes().saturating_sub(excess), keyspace.stored_bytes()));
-            *built =
-                Built { failure, ..Built::new(Index::too_large(self.definition.clone()), true) };
+            let empty = Built::new(Index::too_large(self.definition.clone()), true);
+            let failed = std::mem::replace(built, Built { failure, ..empty });
             self.publish(built);
             keyspace.indexes.count_bytes();
+            // That takes seconds, in which writes would be refused for its size.
+            drop(failed);
         }
     }
 

@@ -154,7 +154,8 @@ pub(crate) enum PayloadError {
 
 /// The payload of a value.
 pub(crate) fn dump(found: &Found<'_>) -> Vec<u8> {
-    let mut out = Vec::new();
+    // A buffer that grows leaves its old blocks resident for a second. Only what is filled of this one is.
+    let mut out = Vec::with_capacity(found.packed().heap_bytes());
     put_found(found, &mut out);
     with_footer(out)
 }
