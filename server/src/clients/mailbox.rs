@@ -31,6 +31,8 @@ pub struct Message<'a> {
     parts_resp2: Option<Reply<'a>>,
     resp2: OnceCell<Bytes>,
     resp3: OnceCell<Bytes>,
+    /// Its last two parts, if it has them in common with other messages. They are not in `parts`.
+    tail: Option<&'a Bytes>,
 }
 
 /// The channel for invalidations in RESP2.
@@ -43,9 +45,21 @@ impl<'a> Message<'a> {
         Message::published(&[word, channel, message])
     }
 
-    /// For subscribers of a pattern that matches the channel.
-    pub fn to_pattern(pattern: &'a [u8], channel: &'a [u8], message: &'a [u8]) -> Message<'a> {
-        Message::published(&[b"pmessage", pattern, channel, message])
+    /// For subscribers of a pattern that matches the channel. All patterns share the `tail` of a long message.
+    pub fn to_pattern(
+        pattern: &'a [u8],
+        (channel, message): (&'a [u8], &'a [u8]),
+        tail: &'a OnceCell<Bytes>,
+    ) -> Message<'a> {
+        if channel.len() + message.len() <= COPIED_BYTES_MAX {
+            return Message::published(&[b"pmessage", pattern, channel, message]);
+        }
+        let tail = tail.get_or_init(|| {
+            let mut out = BytesMut::new();
+            [channel, message].iter().for_each(|it| bulk(it).encode(Protocol::Resp2, &mut out));
+            out.freeze()
+        });
+        Message { tail: Some(tail), ..Message::published(&[b"pmessage", pattern]) }
     }
 
     /// Invalidates keys, for clients that may cache them.
@@ -108,21 +122,33 @@ impl<'a> Message<'a> {
     }
 
     fn of(parts: Reply<'a>) -> Message<'a> {
-        Message { parts, parts_resp2: None, resp2: OnceCell::new(), resp3: OnceCell::new() }
+        Message {
+            parts,
+            parts_resp2: None,
+            resp2: OnceCell::new(),
+            resp3: OnceCell::new(),
+            tail: None,
+        }
     }
 
-    pub(super) fn encoded(&self, protocol: Protocol) -> &Bytes {
+    /// Its beginning, and the rest if that is shared.
+    pub(super) fn encoded(&self, protocol: Protocol) -> (&Bytes, Option<&Bytes>) {
         /// Room for most messages.
         const USUAL_BYTES: usize = 256;
         let (cell, parts) = match protocol {
             Protocol::Resp2 => (&self.resp2, self.parts_resp2.as_ref().unwrap_or(&self.parts)),
             Protocol::Resp3 => (&self.resp3, &self.parts),
         };
-        cell.get_or_init(|| {
+        let head = cell.get_or_init(|| {
             let mut out = BytesMut::with_capacity(USUAL_BYTES);
             parts.encode(protocol, &mut out);
+            if self.tail.is_some() {
+                // The number of its parts, which has one digit.
+                out[1] += 2;
+            }
             out.freeze()
-        })
+        });
+        (head, self.tail)
     }
 }
 
@@ -139,8 +165,8 @@ pub struct Mailbox {
 
 #[derive(Default)]
 struct Waiting {
-    /// Whole messages, one or several in each. Those in `last` follow.
-    pieces: VecDeque<Bytes>,
+    /// Whole messages, one or several in each, or a message with its tail. Those in `last` follow.
+    pieces: VecDeque<(Bytes, Option<Bytes>)>,
     last: BytesMut,
     bytes: u64,
     /// As when the last piece was begun.
@@ -167,7 +193,7 @@ impl Mailbox {
     }
 
     /// Adds a message for its client, and closes that if too many are waiting.
-    pub(super) fn put(&self, client: &Client, message: &Bytes) {
+    pub(super) fn put(&self, client: &Client, (message, tail): (&Bytes, Option<&Bytes>)) {
         /// A piece is taken as a whole.
         const PIECE_BYTES: usize = 64 * 1024;
         let waiting = &mut *self.waiting.lock();
@@ -179,9 +205,10 @@ impl Mailbox {
         if waiting.bytes == 0 {
             self.arrived.notify_one();
         }
-        waiting.bytes += message.len() as u64;
-        let (is_copied, memory) = (message.len() <= COPIED_BYTES_MAX, &client.memory);
-        let is_behind = waiting.bytes - message.len() as u64 > UNCHARGED_BYTES_MAX;
+        let is_behind = waiting.bytes > UNCHARGED_BYTES_MAX;
+        waiting.bytes += (message.len() + tail.map_or(0, Bytes::len)) as u64;
+        let (is_copied, memory) =
+            (message.len() <= COPIED_BYTES_MAX && tail.is_none(), &client.memory);
         let lacks_memory = is_behind && memory.is_tight() && memory.last_plan().is_short;
         if waiting.is_over_limit() || lacks_memory {
             *waiting = Waiting { closed: true, ..Waiting::default() };
@@ -197,12 +224,13 @@ impl Mailbox {
             && (!is_copied || waiting.last.len() + message.len() > PIECE_BYTES)
         {
             let last = std::mem::take(&mut waiting.last);
-            waiting.pieces.push_back(if is_behind { memory.keep(&last) } else { last.freeze() });
+            let last = if is_behind { memory.keep(&last) } else { last.freeze() };
+            waiting.pieces.push_back((last, None));
         }
+        let kept = |bytes: &Bytes| if is_behind { memory.share(bytes) } else { bytes.clone() };
         match is_copied {
             true => waiting.last.extend_from_slice(message),
-            false if is_behind => waiting.pieces.push_back(memory.share(message)),
-            false => waiting.pieces.push_back(message.clone()),
+            false => waiting.pieces.push_back((kept(message), tail.map(kept))),
         }
     }
 
@@ -226,10 +254,13 @@ impl Mailbox {
     pub fn take(&self, out: &mut Replies, bytes_max: usize) {
         let mut waiting = self.waiting.lock();
         while out.len() < bytes_max && waiting.bytes > 0 {
-            let piece = waiting.pieces.pop_front();
-            let piece = piece.unwrap_or_else(|| std::mem::take(&mut waiting.last).freeze());
-            waiting.bytes -= piece.len() as u64;
-            out.push(piece);
+            let next = waiting.pieces.pop_front();
+            let (head, tail) =
+                next.unwrap_or_else(|| (std::mem::take(&mut waiting.last).freeze(), None));
+            for piece in std::iter::once(head).chain(tail) {
+                waiting.bytes -= piece.len() as u64;
+                out.push(piece);
+            }
         }
         if waiting.bytes == 0 {
             waiting.over_since = None;

@@ -53,9 +53,10 @@ impl Listeners {
         chosen: impl Fn(&Listener) -> bool,
         mut got: impl FnMut(Home),
     ) {
+        let tail = std::cell::OnceCell::new();
         for (pattern, listeners) in self.reached_by(kind, channel) {
             let message = match (kind, pattern) {
-                (_, Some(pattern)) => Message::to_pattern(pattern, channel, message),
+                (_, Some(pattern)) => Message::to_pattern(pattern, (channel, message), &tail),
                 (Kind::Monitor, _) => Message::line(String::from_utf8_lossy(message)),
                 (Kind::Redirect, _) => Message::of_encoded_keys(message),
                 _ => Message::to_channel(kind == Kind::Shard, channel, message),

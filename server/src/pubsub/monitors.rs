@@ -11,9 +11,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use keyspace::Args;
 use parking_lot::Mutex;
+use shard::copying;
 
 use super::{Kind, PubSub, Publication, Ticket};
 use crate::clients::{Client, Message};
+
+/// What a line shows of a command's arguments. A byte can take four, and the line is copied for other nodes.
+const SHOWN_BYTES_MAX: usize = 2 << 20;
+
+/// What an argument counts for beside its bytes: a space and two quotes.
+const ARGUMENT_BYTES: usize = 3;
 
 /// The clients that monitor.
 pub struct Monitors {
@@ -69,10 +76,7 @@ impl Monitors {
         // A clock before 1970 reads as 1970.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut line = format!("{}.{:06} [{db} {from}]", now.as_secs(), now.subsec_micros());
-        for arg in args {
-            line.push(' ');
-            quote(arg, &mut line);
-        }
+        copying(args.iter().map(|arg| arg.len() + ARGUMENT_BYTES).sum(), || show(args, &mut line));
         if self.pubsub.post.is_monitored() {
             self.pubsub.publish(&Publication::new(Kind::Monitor, b"", line.as_bytes()), ticket);
         }
@@ -81,9 +85,25 @@ impl Monitors {
     }
 }
 
-/// Appends bytes in double quotes, escaped as in Redis.
-fn quote(bytes: &[u8], line: &mut String) {
-    line.push('"');
+/// Appends arguments in double quotes. What is left out is named as in SLOWLOG.
+fn show(args: Args<'_>, line: &mut String) {
+    let mut left = SHOWN_BYTES_MAX;
+    for (index, arg) in args.iter().enumerate() {
+        if left == 0 {
+            return line.push_str(&format!(" \"... ({} more arguments)\"", args.len() - index));
+        }
+        line.push_str(" \"");
+        escape(&arg[..arg.len().min(left)], line);
+        if arg.len() > left {
+            line.push_str(&format!("... ({} more bytes)", arg.len() - left));
+        }
+        line.push('"');
+        left = left.saturating_sub(arg.len() + ARGUMENT_BYTES);
+    }
+}
+
+/// Appends bytes, escaped as in Redis.
+fn escape(bytes: &[u8], line: &mut String) {
     for byte in bytes {
         match byte {
             b'\\' | b'"' => line.extend(['\\', char::from(*byte)]),
@@ -97,7 +117,6 @@ fn quote(bytes: &[u8], line: &mut String) {
             _ => drop(write!(line, "\\x{byte:02x}")),
         }
     }
-    line.push('"');
 }
 
 #[cfg(test)]
@@ -107,7 +126,14 @@ mod tests {
     #[test]
     fn unprintable_bytes_are_escaped() {
         let mut line = String::new();
-        quote(b"a \"b\"\\\r\n\t\x07\x08\x00\xff", &mut line);
-        assert_eq!(line, r#""a \"b\"\\\r\n\t\a\b\x00\xff""#);
+        show(&[b"a \"b\"\\\r\n\t\x07\x08\x00\xff"], &mut line);
+        assert_eq!(line, r#" "a \"b\"\\\r\n\t\a\b\x00\xff""#);
+    }
+
+    #[test]
+    fn a_long_command_is_cut() {
+        let (mut line, value) = (String::new(), vec![b'x'; SHOWN_BYTES_MAX]);
+        show(&[b"SET", b"k", &value, b"EX", b"1"], &mut line);
+        assert!(line.ends_with(r#"x... (10 more bytes)" "... (2 more arguments)""#));
     }
 }

@@ -158,3 +158,29 @@ fn the_keys_that_clients_cache_have_a_limit() {
     (0..300).for_each(|n| drop(client.call(&["GET", &format!("{n}{}", "x".repeat(100_000))])));
     assert!((100..200).contains(&info(&mut client, "tracking_total_keys")));
 }
+
+#[test]
+fn a_monitor_gets_the_beginning_of_a_large_value() {
+    let node = Standalone::start(&["memory-limit=256mb"]);
+    let (mut client, mut monitor) = (node.client(), node.client());
+    assert_eq!(monitor.call(&["MONITOR"]).text(), "OK");
+    assert_eq!(client.call(&["SET", "k", &"\0".repeat(30 * MB)]).text(), "OK");
+    assert!(monitor.reply().unwrap().text().ends_with(r#" more bytes)""#));
+    assert!(node.process.peak_bytes() < 256 << 20, "{} MB", node.process.peak_bytes() >> 20);
+}
+
+#[test]
+fn many_patterns_share_a_large_message() {
+    let node = Standalone::start(&["memory-limit=256mb"]);
+    let mut subscribers = Vec::from_iter((0..100).map(|_| node.client()));
+    for (number, subscriber) in subscribers.iter_mut().enumerate() {
+        subscriber.call(&["PSUBSCRIBE", &format!("[c{number}]")]);
+    }
+    let message = "x".repeat(6 * MB);
+    assert_eq!(node.client().call(&["PUBLISH", "c", &message]).integer(), 100);
+    for (number, subscriber) in subscribers.iter_mut().enumerate() {
+        let parts = Vec::from_iter(subscriber.reply().unwrap().items().iter().map(Value::text));
+        assert!(parts == ["pmessage", &format!("[c{number}]"), "c", &message], "at {number}");
+    }
+    assert!(node.process.peak_bytes() < 256 << 20, "{} MB", node.process.peak_bytes() >> 20);
+}
