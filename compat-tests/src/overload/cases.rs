@@ -19,11 +19,21 @@ pub struct Case {
     pub(super) is_exclusive: bool,
     /// Writes wait for it, as they do in Redis.
     pub holds_writes: bool,
+    /// So do reads, since it writes to most slots at once.
+    pub holds_reads: bool,
     pub(super) run: fn(&Load),
 }
 
 const fn case(name: &'static str, about: &'static str, run: fn(&Load)) -> Case {
-    Case { name, about, extra_mb_max: u64::MAX, is_exclusive: false, holds_writes: false, run }
+    Case {
+        name,
+        about,
+        extra_mb_max: u64::MAX,
+        is_exclusive: false,
+        holds_writes: false,
+        holds_reads: false,
+        run,
+    }
 }
 
 const fn sharing(case: Case) -> Case {
@@ -39,7 +49,7 @@ const fn holding(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 26] = [
+pub const CASES: [Case; 28] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -54,6 +64,19 @@ pub const CASES: [Case; 26] = [
     holding(case("large-scripts", "12 scripts return 20 MB", large_scripts)),
     case("large-sets", "30 clients SET 10 MB", large_sets),
     case("large-msets", "12 clients MSET 12 MB in all shards", large_msets),
+    exclusive(holding(case(
+        "large-multis",
+        "6 clients SET 60 values of 1 MB in MULTI",
+        large_multis,
+    ))),
+    Case {
+        holds_reads: true,
+        ..exclusive(holding(case(
+            "many-keys",
+            "6 clients MSET 100,000 keys, and DEL 900,000",
+            many_keys,
+        )))
+    },
     holding(case(
         "large-results",
         "6 clients pad strings to 500 MB and store documents of 10 MB",
@@ -171,6 +194,27 @@ fn large_msets(load: &Load) {
         client.send(&["GETDEL", &key]);
         client.expect_string(value);
     }
+}
+
+fn large_multis(load: &Load) {
+    let keys: Vec<String> = (0..load.scaled(60)).map(|n| format!("queued:{n}")).collect();
+    load.clients(6, |client, _| {
+        client.call(&["MULTI"]);
+        keys.iter().for_each(|key| drop(client.call(&[b"SET", key.as_bytes(), load.value(0)])));
+        client.call(&["EXEC"]);
+    });
+    let deleted = load.ports.connect(0).call(&words(&format!("DEL {}", keys.join(" "))));
+    assert_eq!(deleted.last_integer, keys.len() as i64);
+}
+
+fn many_keys(load: &Load) {
+    load.clients(6, |client, number| {
+        let keys: String = (0..load.scaled(900_000)).map(|n| format!(" {number}:{n}")).collect();
+        let stored = load.scaled(100_000);
+        let pairs: String = (0..stored).map(|n| format!(" {number}:{n} 1")).collect();
+        client.call(&words(&format!("MSET{pairs}")));
+        assert_eq!(client.call(&words(&format!("DEL{keys}"))).last_integer, stored as i64);
+    });
 }
 
 /// Each value is deleted in its transaction, so that `maxmemory` refuses no other client.

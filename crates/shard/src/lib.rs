@@ -146,7 +146,7 @@ pub use self::witness::UNRELEASED_BYTES_MAX;
 // Transactions across shards.
 pub use self::across::{Flaw, StepKind, each_key};
 pub use self::interpreter::Planned;
-pub use self::long_commands::copying;
+pub use self::long_commands::{copying, is_large};
 pub use self::mirror::Mirror;
 pub use self::participant::{Awaited, BatchInDoubt, STEP_BYTES_MAX};
 pub use self::propose::Linger;

@@ -6,6 +6,15 @@ use parking_lot::Mutex;
 /// To copy a longer value takes up to a quarter of a second.
 const LARGE_BYTES: usize = 1 << 20;
 
+/// To hash, sort and lock more keys takes milliseconds.
+const MANY_KEYS: usize = 4096;
+
+/// Whether a request of this size may occupy a thread for long.
+#[inline]
+pub fn is_large(bytes: usize, keys: usize) -> bool {
+    bytes >= LARGE_BYTES || keys >= MANY_KEYS
+}
+
 /// Runs work that copies so many bytes.
 #[inline]
 pub fn copying<T>(bytes: usize, work: impl FnOnce() -> T) -> T {

@@ -83,6 +83,7 @@ pub(super) fn answer(encoded: &Bytes) -> String {
         Status::InDoubt => "a key is locked by a batch in doubt",
         Status::Full => "out of memory",
         Status::DiskFull => "the disks are full",
+        Status::NoMemory => "no memory just now",
         Status::TooLarge => "too large",
         Status::Killed => "the script was killed",
         Status::Aborted => "aborted",

@@ -53,6 +53,12 @@ impl Connection {
         self.input.len() + self.queued_bytes() > UNCOUNTED_BYTES_MAX || self.is_skipping
     }
 
+    /// Whether the next turn may end a command with very many arguments, or a large transaction.
+    #[inline]
+    pub(super) fn has_large_input(&self) -> bool {
+        shard::is_large(self.queued_bytes(), self.parser.args_read())
+    }
+
     fn queued_bytes(&self) -> usize {
         self.dispatch.session.multi.as_ref().map_or(0, |multi| multi.bytes)
     }

@@ -223,7 +223,7 @@ impl Connection {
             if self.dispatch.node.acl.freshness.is_stale() {
                 Box::pin(self.dispatch.node.acl.freshness.wait()).await;
             }
-            self.turn().await?;
+            long_work::each_poll(self.has_large_input(), std::pin::pin!(self.turn())).await?;
             self.end_turn();
             self.dispatch.session.count_names();
             self.release_input();

@@ -50,7 +50,9 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<(), String>
             read.as_millis(),
             bare_sync.as_millis()
         );
-        Ok::<_, String>(if cases[0].holds_writes { read } else { set.max(read) })
+        let waits = [(set, cases[0].holds_writes), (read, cases[0].holds_reads)];
+        let unexcused = waits.into_iter().filter(|(_, is_held)| !is_held).map(|(wait, _)| wait);
+        Ok::<_, String>(unexcused.max().unwrap_or_default())
     };
     let mut failed = Vec::new();
     for cases in rounds {

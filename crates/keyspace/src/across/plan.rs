@@ -9,7 +9,7 @@ use crate::entry::EntryWriter;
 use crate::generic::has_key_patterns;
 use crate::keyspace::Call;
 use crate::number::parse_cursor;
-use crate::slot::slot_of;
+use crate::slot::{SLOTS, slot_of};
 
 /// The bits of SCAN's cursor below its slot, and those that a shard understands.
 const CURSOR_HASH_BITS: u32 = 32;
@@ -25,7 +25,7 @@ enum Join {
     Known(Reply<'static>),
     /// It is its own only part.
     Whole,
-    /// It has a part for each of so many keys.
+    /// It has a part for each of so many keys, or slots.
     Keys(Merge, usize),
     /// Its part runs on every shard, so that the part's reply is an array of theirs.
     Shards(DatabaseCommand),
@@ -62,6 +62,10 @@ impl Plan {
         {
             let text = format!("ERR wrong number of arguments for '{}' command", command.spec.name);
             return Some(Plan(Join::Known(Reply::Error(text.into()))));
+        }
+        let has_only_keys = keys.len() == args.len() - 1;
+        if matches!(merge, Merge::Sum) && has_only_keys && keys.len() > usize::from(SLOTS) {
+            return Some(Plan(Join::Keys(merge, part_for_each_slot(call, parts))));
         }
         for ordinal in 0..keys.len() {
             parts.command(db, &with_one_key(command, args, &keys, ordinal));
@@ -103,6 +107,19 @@ impl Plan {
             _ => all.into_iter().next().unwrap_or(Reply::Null),
         }
     }
+}
+
+/// Splits a command such as DEL with more keys than there are slots, and returns the number of parts. Each one costs
+/// every replica some hundred bytes.
+fn part_for_each_slot(&Call { args, db, .. }: &Call<'_>, parts: &mut EntryWriter) -> usize {
+    let mut keys: Vec<(u16, usize)> = (1..args.len()).map(|at| (slot_of(args[at]), at)).collect();
+    keys.sort_unstable();
+    let before = parts.records();
+    for of_slot in keys.chunk_by(|one, other| one.0 == other.0) {
+        let keys = of_slot.iter().map(|(_, at)| args[*at]);
+        parts.command(db, &std::iter::once(args[0]).chain(keys).collect::<ArgVec<'_>>());
+    }
+    parts.records() - before
 }
 
 /// Every shard has made a step over its own slots. The whole step ends in the slot where the first one stopped.
@@ -260,6 +277,22 @@ mod tests {
                 "{line}"
             );
         }
+    }
+
+    #[test]
+    fn a_count_of_very_many_keys_has_a_part_for_each_slot() {
+        let line = (0..200_000).fold("exists 7".to_owned(), |line, n| line + &format!(" {n}"));
+        let (args, mut parts) = (words(&line), EntryWriter::default());
+        let call = Call { command: lookup(&args).unwrap(), args: &args, db: 0 };
+        let plan = Plan::of(&call, &mut parts).unwrap();
+        assert!(parts.records() <= usize::from(SLOTS));
+        let (mut records, mut part) = (parts.reader(), ArgVec::new());
+        let mut replies = std::iter::from_fn(|| {
+            records.next_command(&mut part)?;
+            assert!(part[1..].iter().all(|key| slot_of(key) == slot_of(part[1])));
+            Some(Reply::Integer(part.len() as i64 - 1))
+        });
+        assert_eq!(plan.join(&mut replies, 0), Reply::Integer(200_001));
     }
 
     #[test]

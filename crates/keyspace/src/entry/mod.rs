@@ -350,6 +350,12 @@ impl EntryWriter {
         self.buffer.get(HEADER_BYTES..).unwrap_or_default()
     }
 
+    /// The same without a copy.
+    pub fn into_raw(self) -> Bytes {
+        let start = HEADER_BYTES.min(self.buffer.len());
+        Bytes::from(self.buffer).slice(start..)
+    }
+
     /// Reads the records back.
     pub fn reader(&self) -> RecordReader<'_> {
         RecordReader { rest: self.raw() }

@@ -374,6 +374,8 @@ pub enum Status {
     Busy = 11,
     /// As FULL, for lack of room on disk. From feature level 4 on.
     DiskFull = 12,
+    /// The process has no memory for the step or its effects just now. From feature level 5 on.
+    NoMemory = 13,
 }
 impl Status {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -395,6 +397,7 @@ impl Status {
             Self::Pending => "STATUS_PENDING",
             Self::Busy => "STATUS_BUSY",
             Self::DiskFull => "STATUS_DISK_FULL",
+            Self::NoMemory => "STATUS_NO_MEMORY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -413,6 +416,7 @@ impl Status {
             "STATUS_PENDING" => Some(Self::Pending),
             "STATUS_BUSY" => Some(Self::Busy),
             "STATUS_DISK_FULL" => Some(Self::DiskFull),
+            "STATUS_NO_MEMORY" => Some(Self::NoMemory),
             _ => None,
         }
     }

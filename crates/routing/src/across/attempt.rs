@@ -130,11 +130,15 @@ impl<'r> Attempt<'r> {
     /// Orders parts, each from its shard. With `are_declared`, their locks have been ordered.
     pub(super) fn order_parts(
         &self,
-        parts: &EntryWriter,
+        parts: &[&EntryWriter],
         are_declared: bool,
         orders: &mut BTreeMap<u32, Order>,
     ) -> Routes {
-        copying(parts.bytes(), || self.route_parts(parts, are_declared, orders))
+        let mut routes = Vec::with_capacity(parts.iter().map(|parts| parts.records()).sum());
+        for parts in parts {
+            copying(parts.bytes(), || self.route_parts(parts, are_declared, orders, &mut routes));
+        }
+        routes
     }
 
     fn route_parts(
@@ -142,9 +146,10 @@ impl<'r> Attempt<'r> {
         parts: &EntryWriter,
         are_declared: bool,
         orders: &mut BTreeMap<u32, Order>,
-    ) -> Routes {
+        routes: &mut Routes,
+    ) {
         let (mut records, mut args) = (parts.reader(), resp::ArgVec::new());
-        let (mut routes, mut reach) = (Vec::with_capacity(parts.records()), Reach::default());
+        let mut reach = Reach::default();
         while let Some(db) = records.next_command(&mut args) {
             reach.keys.clear();
             reach.is_all = false;
@@ -167,7 +172,6 @@ impl<'r> Attempt<'r> {
             }
             routes.push(route);
         }
-        routes
     }
 }
 
@@ -228,8 +232,10 @@ impl<'r> Attempt<'r> {
         run.keys.extend(used.filter(|key| !self.has_locked(shard, **key)).map(|key| key.0));
         run.keys.sort_unstable();
         run.keys.dedup();
-        run.commands =
-            copying(earlier.len() + commands.bytes(), || [earlier, commands.raw()].concat()).into();
+        run.commands = match earlier.len() {
+            0 => commands.into_raw(),
+            len => copying(len + commands.bytes(), || [earlier, commands.raw()].concat()).into(),
+        };
         (run.mode, run.waits, run.replies_bytes_max) =
             (self.mode.into(), waits, self.reply_limits.at(shard) as u64);
         run.is_predicted &= !may_write;

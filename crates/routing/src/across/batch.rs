@@ -1,5 +1,6 @@
 //! One batch from beginning to end: runs its members, commits, and answers them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join;
@@ -24,18 +25,26 @@ use crate::router::Router;
 /// How long the reply to a command on whole shards waits for their Finish.
 const FINISH_WAIT_MAX: Duration = Duration::from_millis(100);
 
-pub(super) async fn run(router: &Router, home: u32, seats: Vec<Seat>, running: Running) {
+pub(super) async fn run(
+    router: &Arc<Router>,
+    (home, is_large): (u32, bool),
+    seats: Vec<Seat>,
+    running: Running,
+) {
     let mut members = Members::new(router, home, seats);
-    let (pulse, batch) = (members.attempt.pulse.clone(), (router, members.attempt.id));
+    let (pulse, batch) = (members.attempt.pulse.clone(), (&**router, members.attempt.id));
+    let apart = is_large.then(|| pulse.clone().apart(router.clone(), batch.1));
     let ran = pulse.during(batch, members.run()).await;
     let (home, Members { attempt, mut places }) = (members.home(), members);
     if let Err(stop) = ran {
+        drop(apart);
         let stop = learn_from(&attempt, &mut places).unwrap_or(stop);
         return abort(Ending::abort(attempt), (router, places, stop), Some(running)).await;
     }
     let is_awaited = places.iter().any(|place| place.seat.member.awaits_outcome);
     let (mut ending, mut running) = (Ending::commit(attempt, home, is_awaited), Some(running));
     let mut verdict = pulse.during(batch, ending.verdict()).await;
+    drop(apart);
     if verdict == transaction::Verdict::Overdue {
         // However long this takes, it holds up neither other batches nor other members.
         drop(running.take());
@@ -164,7 +173,8 @@ fn verdict_after(router: &Router, trouble: Trouble, place: &mut Place, is_alone:
     member.learn(&met.keys, met.is_all, is_contended);
     let adds_data = shards.contains(&shard) && member.needs_memory;
     match status {
-        Status::TooLarge if is_alone && member.may_divide() => Verdict::Apart,
+        Status::TooLarge | Status::NoMemory if is_alone && member.may_divide() => Verdict::Apart,
+        Status::NoMemory if is_alone => Verdict::Troubled(shard, status),
         Status::TooLarge
             if is_alone && member.wanted.values().max().is_some_and(|it| *it <= STEP_BYTES_MAX) =>
         {
@@ -173,7 +183,11 @@ fn verdict_after(router: &Router, trouble: Trouble, place: &mut Place, is_alone:
         Status::TooLarge if is_alone => Verdict::Refused(Reply::error(TOO_MANY_BYTES)),
         Status::Full if adds_data => Verdict::Refused(Shortage::Memory.reply()),
         Status::DiskFull if adds_data => Verdict::Refused(Shortage::Disk.reply()),
-        Status::Conflict | Status::TooLarge | Status::Full | Status::DiskFull => {
+        Status::Conflict
+        | Status::TooLarge
+        | Status::NoMemory
+        | Status::Full
+        | Status::DiskFull => {
             member.waits |= status == Status::Conflict;
             member.is_alone |= status != Status::Conflict;
             Verdict::Again

@@ -11,7 +11,7 @@ use keyspace::entry::EntryWriter;
 use keyspace::slot::slot_of;
 use proto::transaction::Status;
 use resp::Reply;
-use shard::{Home, Runner, WatchFlag, copying};
+use shard::{Home, Runner, WatchFlag};
 use tokio::time::Instant;
 
 use super::attempt::{Attempt, Order, replies};
@@ -101,8 +101,8 @@ impl<'r> Members<'r> {
         let (begun, has_company, router) =
             (Instant::now(), self.places.len() > 1, self.attempt.router);
         while next < self.places.len() && self.attempt.effects_bytes() <= EFFECTS_BYTES_MAX {
-            let (parts, end) = self.planned_from(next);
-            if parts.records() > 0 {
+            let (parts, end) = planned_from(&self.places, next);
+            if parts.iter().any(|parts| parts.records() > 0) {
                 let replies = self.attempt.run_declared(&parts).await?;
                 self.distribute(next..end, replies);
             } else if end > next {
@@ -151,7 +151,7 @@ impl<'r> Members<'r> {
         }
         let watchers = self.order_watches(&mut orders);
         let (parts, end) =
-            if watchers.is_empty() { self.planned_from(0) } else { Default::default() };
+            if watchers.is_empty() { planned_from(&self.places, 0) } else { Default::default() };
         let routes = self.attempt.order_parts(&parts, true, &mut orders);
         let answers = self.attempt.send(orders, waits).await;
         if !waits {
@@ -220,22 +220,6 @@ impl<'r> Members<'r> {
         }
     }
 
-    /// The parts of the members from `first` on that need no runner, and the index after them.
-    fn planned_from(&self, first: usize) -> (EntryWriter, usize) {
-        let (mut parts, mut end) = (EntryWriter::default(), first);
-        for Place { seat, progress, .. } in &self.places[first..] {
-            match (&seat.member.planned, progress) {
-                (_, Progress::Aborted | Progress::Deferred) => {}
-                (Some(planned), _) => {
-                    copying(parts.bytes() + planned.parts.bytes(), || parts.append(&planned.parts))
-                }
-                (None, _) => break,
-            }
-            end += 1;
-        }
-        (parts, end)
-    }
-
     fn distribute(&mut self, members: Range<usize>, replies: Vec<Reply<'static>>) {
         let mut replies = replies.into_iter();
         for Place { seat, progress, .. } in &mut self.places[members] {
@@ -245,4 +229,18 @@ impl<'r> Members<'r> {
             }
         }
     }
+}
+
+/// The parts of the members from `first` on that need no runner, and the index after them.
+fn planned_from(places: &[Place], first: usize) -> (Vec<&EntryWriter>, usize) {
+    let (mut parts, mut end) = (Vec::new(), first);
+    for Place { seat, progress, .. } in &places[first..] {
+        match (&seat.member.planned, progress) {
+            (_, Progress::Aborted | Progress::Deferred) => {}
+            (Some(planned), _) => parts.push(&planned.parts),
+            (None, _) => break,
+        }
+        end += 1;
+    }
+    (parts, end)
 }

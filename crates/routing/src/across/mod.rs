@@ -7,7 +7,7 @@
 //! | starts batches, and takes one from beginning to end | `queue`, `batch` |
 //! | runs its members | `members`; `scripts` with `parts` and the `predictor` |
 //! | keeps its sessions | `attempt`, `pulse`; `locking` while slots move |
-//! | reserves memory for its replies | `room` |
+//! | finds memory for its copies and replies | `room` |
 //! | commits it | `ending`; the `resolver` finishes what failed coordinators have left |
 //! | blocks | `blocking`, `waking` |
 //! | stops all shards for a backup | `hold` |
@@ -78,6 +78,10 @@ type Ended = Result<Box<Segment>, Refused>;
 impl Member {
     fn refused(self, outcome: Outcome, error: Reply<'static>) -> Refused {
         Refused { segment: self.into_segment(), outcome, error }
+    }
+
+    fn lacks_memory(self) -> Refused {
+        self.refused(Outcome::Done, Reply::error(NoRoom::TEXT))
     }
 }
 
@@ -172,9 +176,15 @@ impl Router {
             if sink.has_hung_up().await {
                 return Ok(Ok(fail(member, Outcome::Unavailable, Reply::error(HUNG_UP))));
             }
+            let turn = match self.turn_if_huge(sink, &member).await {
+                Ok(turn) => turn,
+                Err(Denial::HungUp) => continue,
+                Err(Denial::NoRoom) => return Ok(Err(member.lacks_memory())),
+            };
             let Some((returned, verdict)) = self.run_in_batch(sink, member, begun).await else {
                 return Ok(Ok(lost_segment()));
             };
+            drop(turn);
             member = returned;
             match verdict {
                 Verdict::Executed => return Ok(Ok(member.into_segment())),
@@ -195,11 +205,7 @@ impl Router {
                     match self.raise_room(sink, &mut member).await {
                         Ok(raised) => *held = Some(raised),
                         Err(Denial::HungUp) => {}
-                        Err(Denial::NoRoom) => {
-                            return Ok(Err(
-                                member.refused(Outcome::Done, Reply::error(NoRoom::TEXT))
-                            ));
-                        }
+                        Err(Denial::NoRoom) => return Ok(Err(member.lacks_memory())),
                     }
                 }
                 Verdict::Again if begun.elapsed() < CONTENDED_MAX.max(self.forward_timeout()) => {}

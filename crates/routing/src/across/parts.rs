@@ -26,7 +26,7 @@ impl Attempt<'_> {
     /// Runs parts whose keys are locked, and what was predicted before them.
     pub(super) async fn run_declared(
         &mut self,
-        parts: &EntryWriter,
+        parts: &[&EntryWriter],
     ) -> Result<Vec<Reply<'static>>, Trouble> {
         let mut orders = self.verifying_orders();
         let routes = self.order_parts(parts, true, &mut orders);
@@ -48,7 +48,7 @@ impl Attempt<'_> {
             return Ok(replies);
         }
         let mut orders = BTreeMap::new();
-        let routes = self.order_parts(parts, false, &mut orders);
+        let routes = self.order_parts(&[parts], false, &mut orders);
         // The keys that KEYS or SCAN has found are used next, and may have been written just now.
         for (shard, order) in orders.iter_mut().filter(|(_, order)| order.run.locks_all) {
             order.run.is_predicted = self.replica(*shard).is_some();

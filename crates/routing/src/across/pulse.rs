@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -10,6 +11,7 @@ use parking_lot::Mutex;
 use proto::transaction::step::Action;
 use proto::transaction::{KeepAlive, Status, Step};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tokio_util::task::AbortOnDropHandle;
 use transaction::{BatchId, SESSION_IDLE_MAX, SessionId};
 
 use super::steps::step;
@@ -42,6 +44,15 @@ impl Pulse {
             result = work => result,
             never = self.beat(router, batch) => match never {},
         }
+    }
+
+    /// The same in another task, until the result is dropped. That is for work which may not yield for a second.
+    pub(super) fn apart(
+        self: Arc<Pulse>,
+        router: Arc<Router>,
+        batch: BatchId,
+    ) -> AbortOnDropHandle<()> {
+        AbortOnDropHandle::new(base::spawn(async move { match self.beat(&router, batch).await {} }))
     }
 
     async fn beat(&self, router: &Router, batch: BatchId) -> Infallible {

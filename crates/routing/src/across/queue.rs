@@ -1,8 +1,10 @@
 //! Starts a batch whenever enough transactions wait and there is room for it.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 
+use base::long_work::each_poll;
 use keyspace::across::KeyId;
 use raft::Symptom;
 use shard::Linger;
@@ -90,8 +92,10 @@ fn start_batches(
             members: seats.len(),
             backoff_keys: backoff_keys(router, symptom, &seats),
         };
-        let router = router.clone();
-        base::spawn(async move { batch::run(&router, home, seats, running).await });
+        let (router, is_large) = (router.clone(), seats.iter().any(|seat| seat.member.is_large()));
+        base::spawn(async move {
+            each_poll(is_large, pin!(batch::run(&router, (home, is_large), seats, running))).await;
+        });
     }
     (!state.waiting.is_empty()).then_some(now + SLOW_AFTER)
 }

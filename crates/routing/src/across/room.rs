@@ -1,12 +1,16 @@
-//! The memory for the replies of a transaction across shards (decision 0051).
+//! The memory for the copies and the replies of a transaction across shards (decision 0051).
 //!
 //! Each step limits its replies. A member that exceeds the usual limit runs again alone, after it has reserved more.
+//! A huge request is copied more often than its connection has reserved, so a node runs one at a time.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base::level;
 use memory::{Held, SMALL_BYTES_MAX};
-use shard::{FREE_ROOM_BYTES, ReplySink};
+use shard::{FREE_ROOM_BYTES, Hangups, ReplySink};
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::batches::{Member, Seat};
 use crate::execute::room::{Denial, GROWTH, reserve, with_growth};
@@ -18,6 +22,18 @@ const OWN_BYTES_MAX: usize = SMALL_BYTES_MAX / 2;
 
 /// A coordinator holds replies as they have arrived, decoded, and in the chunks for their client.
 const COPIES: usize = 3;
+
+/// A transaction is huge from this size on. A key counts for its locks, and a part for its reply and its effect.
+const HUGE_BYTES: usize = 8 << 20;
+const KEY_BYTES: usize = 32;
+const PART_BYTES: usize = 128;
+
+/// Beside its client's copies, a process holds it in steps, and in the logs and the data of its own replicas.
+const HUGE_COPIES: usize = 3;
+
+/// For how long a transaction waits for a process that has no memory for it, and how often it looks.
+pub(super) const MEMORY_WAIT_MAX: Duration = Duration::from_secs(30);
+pub(super) const MEMORY_POLL: Duration = Duration::from_millis(100);
 
 /// What the replies to a batch's steps may take; 0: as much as a message can.
 #[derive(Default)]
@@ -55,6 +71,34 @@ impl ReplyLimits {
 }
 
 impl Router {
+    /// Waits until a huge member may run, for as long as the result lives. Popped elements cannot wait.
+    pub(super) async fn turn_if_huge(
+        &self,
+        sink: &impl ReplySink,
+        member: &Member,
+    ) -> Result<Option<MutexGuard<'_, ()>>, Denial> {
+        let parts = member.planned.as_ref().map_or(0, |planned| planned.parts.records());
+        let bytes = member.bytes() + KEY_BYTES * member.reach.keys.len() + PART_BYTES * parts;
+        if bytes < HUGE_BYTES || member.awaits_outcome {
+            return Ok(None);
+        }
+        let mut turn = Box::pin(self.batches.huge_turn.lock());
+        let turn = loop {
+            match timeout(Hangups::LONG_WAIT, &mut turn).await {
+                Ok(turn) => break turn,
+                Err(_) if sink.has_hung_up().await => return Err(Denial::HungUp),
+                Err(_) => {}
+            }
+        };
+        // Reservations do not count: their clients may be waiting for this one's.
+        let deadline = Instant::now() + MEMORY_WAIT_MAX;
+        while self.shard.memory().plan().spare_bytes < HUGE_COPIES * bytes {
+            (Instant::now() < deadline).then_some(()).ok_or(Denial::NoRoom)?;
+            sleep(MEMORY_POLL).await;
+        }
+        Ok(Some(turn))
+    }
+
     /// Reserves what the shards have asked for on behalf of a member. Its earlier reservation has ended.
     pub(super) async fn raise_room(
         &self,

@@ -86,6 +86,7 @@ impl Router {
         let way =
             if matches!(step.action, Some(Action::KeepAlive(_))) { Way::Urgent } else { Way::Main };
         let (encoded, deadline) = (encoded(&step), Instant::now() + STEP_TIMEOUT);
+        drop(step);
         let answer = self.links.step((leader, way), shard, encoded, deadline).await;
         answer
             .and_then(|it| Answer::decode(it).ok())

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::CONTENDED_MAX;
 use super::attempt::{Attempt, Order};
 use super::ending::Ending;
+use super::room::{MEMORY_POLL, MEMORY_WAIT_MAX};
 use super::steps::answer_with;
 use crate::batches::Member;
 use crate::execute::{LOCKED, MOVED_POLL, MOVING_MAX, NO_LEADER, Refused};
@@ -32,6 +33,14 @@ impl Router {
         Trouble { shard, mut status }: Trouble,
         since: Instant,
     ) -> Result<Member, Refused> {
+        if status == Status::NoMemory {
+            sleep(MEMORY_POLL).await;
+            return if since.elapsed() < MEMORY_WAIT_MAX {
+                Ok(member)
+            } else {
+                Err(member.lacks_memory())
+            };
+        }
         // A lock may have held up only another member of its batch.
         let (mut is_first, mut moving) = (true, None::<Vec<u64>>);
         while status != Status::Done {

@@ -130,6 +130,11 @@ impl Member {
         self.segment.as_ref().map_or(0, |segment| segment.request.bytes())
     }
 
+    /// Whether its batch may occupy a thread for long.
+    pub(crate) fn is_large(&self) -> bool {
+        shard::is_large(self.bytes(), self.reach.keys.len())
+    }
+
     /// Its segment, to be sent again in pieces of so many records.
     pub(crate) fn divided(self, records_max: usize) -> Box<Segment> {
         let wanted_bytes = self.wanted.values().copied().max().unwrap_or(0);

@@ -33,12 +33,14 @@ pub(crate) struct Batches {
     /// By home: the outcomes that it need not keep, for the next step to it. Sent or dropped several times a second.
     pub(crate) forgettable: Mutex<BTreeMap<u32, Vec<Id>>>,
     pub(crate) lines: Lines,
+    /// Held for the one huge transaction that may run.
+    pub(crate) huge_turn: tokio::sync::Mutex<()>,
 }
 
 impl Batches {
     pub(crate) fn new() -> Batches {
-        let (last_number, queue, pace, runners, forgettable, lines) = Default::default();
+        let (last_number, queue, pace, runners, forgettable, lines, huge_turn) = Default::default();
         let boot = base::random::random_u64();
-        Batches { boot, last_number, queue, pace, runners, forgettable, lines }
+        Batches { boot, last_number, queue, pace, runners, forgettable, lines, huge_turn }
     }
 }

@@ -289,7 +289,7 @@ fn no_memory(request: &ExecuteRequest) -> ExecuteResponse {
     let (outcome, answer) = match request.ops.is_empty() {
         true => (
             proto::Outcome::Done,
-            Answer { status: Status::Full.into(), ..Answer::default() }.encode_to_vec(),
+            Answer { status: Status::NoMemory.into(), ..Answer::default() }.encode_to_vec(),
         ),
         false => (proto::Outcome::NoMemory, Vec::new()),
     };

@@ -8,6 +8,8 @@ use keyspace::script::KillFlag;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::long_commands::copying;
+
 /// Drafts that are kept for later sessions. Each has about a megabyte for every database that it has used.
 const SPARE_MAX: usize = 4;
 
@@ -42,7 +44,7 @@ impl Drafts {
     }
 
     pub(crate) fn recycle(&self, mut draft: Box<PartDraft>) {
-        draft.finish();
+        copying(draft.effects_bytes(), || drop(draft.finish()));
         let mut spare = self.0.lock();
         if spare.len() < SPARE_MAX {
             spare.push(draft);

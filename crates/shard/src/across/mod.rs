@@ -17,7 +17,7 @@ use keyspace::across::Reach;
 use keyspace::entry::RecordReader;
 use parking_lot::Mutex;
 use proto::transaction::record::Kind;
-use proto::transaction::{Effects, Forget, Record};
+use proto::transaction::{Effects, Forget, Prepared, Record};
 use raft::{UnitId, Unreadable};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -112,14 +112,20 @@ impl Across {
         let batch = record.id.unwrap_or_default().into();
         let kind = record.kind.ok_or(Unreadable::Newer)?;
         let forgets = matches!(kind, Kind::Committed(_)) && Flaw::DecisionForgotten.is_planted();
-        let reach = |effects: &Effects| match Flaw::LockReleasedEarly.is_planted() {
-            true => Scope::Keys(Vec::new()),
-            false => Reach::of_records(RecordReader::new(&effects.commands)).into(),
+        let none = |_: &Effects| Scope::Keys(Vec::new());
+        // Outside the lock, for which all commands wait.
+        let scope = match &kind {
+            Kind::Prepared(Prepared { effects: Some(effects), .. })
+                if !Flaw::LockReleasedEarly.is_planted() =>
+            {
+                Reach::of_records(RecordReader::new(&effects.commands)).into()
+            }
+            _ => Scope::Keys(Vec::new()),
         };
         Ok(self.change(|State { participant, .. }| {
-            let due = participant.apply((batch, kind), reach, self.now());
+            let due = participant.apply((batch, kind), |_| scope, self.now());
             if forgets {
-                participant.apply((batch, Kind::Forgotten(Forget {})), reach, self.now());
+                participant.apply((batch, Kind::Forgotten(Forget {})), none, self.now());
             }
             due
         }))
@@ -128,6 +134,14 @@ impl Across {
     /// The effects of a prepared batch.
     pub(crate) fn effects(&self, batch: BatchId) -> Option<Effects> {
         self.look(|state| Some(state.participant.ledger.prepared(batch)?.effects.clone()))
+    }
+
+    /// The size of the largest effects that a short entry could apply.
+    pub(crate) fn prepared_bytes_max(&self) -> usize {
+        let largest = |state: &State| {
+            state.participant.ledger.all_prepared().map(|(_, it)| it.effects.commands.len()).max()
+        };
+        self.glance().any().then(|| self.look(largest)).flatten().unwrap_or(0)
     }
 
     /// The prepared batches, each with its home.

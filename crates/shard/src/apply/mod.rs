@@ -32,6 +32,7 @@ use crate::blocked::{Blocked, Listed};
 use crate::client_events::{AppliedEntry, ClientNotifier, NoClients, TrackingProgress};
 use crate::consistency::Consistency;
 use crate::large_writes::{PART_BYTE, PinnedStage, STAGE_UNIT, Shortened, Stage};
+use crate::long_commands::copying;
 use crate::propose::{Batcher, InFlight, Parts, Quorum};
 use crate::psync::PsyncFeed;
 use crate::receipts::Receipts;
@@ -108,7 +109,7 @@ impl Machine for ShardMachine {
             bytes += self.stage.bytes();
             self.apply_shortened(&entry, &shortened)?;
         } else {
-            self.apply_commands(&entry)?;
+            copying(self.across.prepared_bytes_max(), || self.apply_commands(&entry))?;
         }
         self.tracking.end(entry.index);
         self.keyspace.relieve_indexes();

@@ -57,7 +57,7 @@ impl Shard {
         };
         let effects = draft.map(|mut draft| {
             copying(draft.effects_bytes(), || {
-                let (now_ms, commands) = (draft.now_ms(), draft.finish().raw().to_vec().into());
+                let (now_ms, commands) = (draft.now_ms(), draft.finish().into_raw());
                 self.across.drafts.recycle(draft);
                 Effects { now_ms, commands }
             })

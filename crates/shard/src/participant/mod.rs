@@ -9,10 +9,12 @@ mod deciding;
 mod recalling;
 mod running;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::level;
+use base::long_work::each_poll;
 use keyspace::across::Reach;
 use keyspace::entry::RecordReader;
 use proto::transaction::step::Action;
@@ -26,6 +28,7 @@ use transaction::{
 pub use self::awaiting::Awaited;
 pub use self::running::STEP_BYTES_MAX;
 use crate::across::{RunningScript, State, StepKind, each_key};
+use crate::long_commands::is_large;
 use crate::shard::Shard;
 use crate::watch::WatchFlag;
 
@@ -71,7 +74,10 @@ impl Shard {
         let mut answer = Answer::default();
         let decide = |request| self.decide(request, step, not_before_ms);
         let result = match action {
-            Some(Action::Run(run)) => self.run_step(step, run, &watches, &mut answer).await,
+            Some(Action::Run(run)) => {
+                let is_long = is_large(run.commands.len(), run.keys.len());
+                each_poll(is_long, pin!(self.run_step(step, run, &watches, &mut answer))).await
+            }
             Some(Action::Prepare(prepare)) => decide(Request::Prepare(prepare)).await,
             Some(Action::Commit(commit)) => decide(Request::Commit(commit)).await,
             Some(Action::Release(_)) => decide(Request::Release).await,

@@ -20,6 +20,9 @@ use crate::watch::WatchFlag;
 /// The replies of one step, and the effects of one session: they have to fit into a message and an entry.
 pub const STEP_BYTES_MAX: usize = 512 << 20;
 
+/// What a replica holds for each command of a step while it applies their effects, beside its bytes.
+const PART_BYTES: usize = 256;
+
 /// The keys that a refusal names.
 const HELD_KEYS_MAX: usize = 256;
 
@@ -175,7 +178,11 @@ impl Shard {
             return Err(Status::Conflict);
         }
         let spare_bytes = self.keyspace.draft_bytes_max();
-        answer.replies = run_commands(draft, run, spare_bytes, &mut answer.wanted_bytes)?.into();
+        answer.replies = match run_commands(draft, run, spare_bytes, &mut answer.wanted_bytes) {
+            Err(Status::NoMemory) if self.group.level() < level::HEALTH => Err(Status::TooLarge),
+            replies => replies,
+        }?
+        .into();
         answer.effects_bytes = draft.effects_bytes() as u64;
         answer.has_messages = draft.has_messages();
         Ok(())
@@ -185,8 +192,8 @@ impl Shard {
     fn check_locked(&self, step: Envelope, commands: &[u8]) -> Result<(), Status> {
         let reach = Reach::of_records(RecordReader::new(commands));
         let whole = (reach.is_all || reach.has_patterns).then_some(None);
-        let mut needed = reach.keys.iter().copied().map(Some).chain(whole);
-        if !self.across.look(|state| needed.all(|key| state.participant.has_locked(step, key))) {
+        let is_locked = |key| self.across.look(|state| state.participant.has_locked(step, key));
+        if !reach.keys.iter().copied().map(Some).chain(whole).all(is_locked) {
             tracing::warn!("refused commands of a transaction on keys that it has not locked");
             return Err(Status::Unavailable);
         }
@@ -232,18 +239,20 @@ fn run_commands(
         Status::Unavailable
     };
     let (mut records, mut replies) = (RecordReader::new(&run.commands), Vec::new());
+    let mut parts_bytes = 0;
     while let Some(record) = records.next_record().map_err(|bad| malformed(bad.0))? {
         let Record::Command { db, args } = record else {
             return Err(malformed("a record that is no command"));
         };
-        let ran = draft.run(db, &args, &mut replies);
+        let (before, ran) = (draft.effects_bytes(), draft.run(db, &args, &mut replies));
+        parts_bytes += if draft.effects_bytes() > before { PART_BYTES } else { 0 };
         if draft.wanted_bytes().is_some() || replies.len() > replies_bytes_max {
             *wanted_bytes = draft.wanted_bytes().unwrap_or(0).saturating_add(replies.len()) as u64;
             return Err(Status::TooLarge);
-        } else if draft.effects_bytes() > STEP_BYTES_MAX
-            || draft.effects_memory_bytes() > spare_bytes
-        {
+        } else if draft.effects_bytes() > STEP_BYTES_MAX {
             return Err(Status::TooLarge);
+        } else if draft.effects_memory_bytes() + parts_bytes > spare_bytes {
+            return Err(Status::NoMemory);
         }
         ran.map_err(malformed)?;
     }

@@ -40,7 +40,7 @@ pub use self::segment::Segment;
 pub(crate) use self::segment::Staged;
 pub use self::ticket::{BlockedNote, Blocking, Ending, Ticket};
 pub use self::user::{DEFAULT_USER, ScriptUser, UserName};
-use crate::long_commands::copying_in_turn;
+use crate::long_commands::{copying, copying_in_turn};
 use crate::watch::{ExecWatch, Watch};
 
 /// Capacity that each buffer keeps for its next use: enough for a usual pipeline. Every connection
@@ -353,10 +353,12 @@ impl Request {
 
     /// The data that it accesses, as far as its arguments tell.
     pub fn reach(&self) -> Reach {
-        let mut reach = Reach::default();
-        reach.add_records(self.writes.reader());
-        reach.add_records(self.reads.reader());
-        reach.sorted()
+        copying(self.bytes(), || {
+            let mut reach = Reach::default();
+            reach.add_records(self.writes.reader());
+            reach.add_records(self.reads.reader());
+            reach.sorted()
+        })
     }
 
     /// The term in which its keys were watched; 0 without a watch.

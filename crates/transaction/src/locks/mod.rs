@@ -222,7 +222,7 @@ impl Locks {
         self.prepared.iter().any(|id| self.claims[id].scope.overlaps(scope))
     }
 
-    /// Whether anybody waits, or the whole shard is locked: its coordinator then waits.
+    /// Whether anybody waits, or much of the shard is locked: its coordinator then waits.
     pub fn is_contended(&self) -> bool {
         !(self.waits.is_empty() && self.of_batches.wide.is_empty())
     }
@@ -230,15 +230,19 @@ impl Locks {
     /// Whether a batch holds a key or, with `None`, the whole shard.
     pub(crate) fn is_held_by(&self, owner: BatchId, key: Option<KeyId>) -> bool {
         let on_key = key.into_iter().flat_map(|key| self.of_batches.on(key));
-        let mut claims = on_key.chain(self.of_batches.wide.iter().copied());
+        let covers = |id: &ClaimId| match (&self.claims[id].scope, key) {
+            (scope, Some(key)) => scope.contains(key),
+            (scope, None) => *scope == Scope::All,
+        };
+        let mut claims = on_key.chain(self.of_batches.wide.iter().copied().filter(covers));
         claims.any(|id| self.claims[&id].is_held() && self.claims[&id].owner == Some(owner))
     }
 
     /// The claims of batches that overlap with a scope; some of them several times.
     fn of_batches_on<'a>(&'a self, scope: &'a Scope) -> impl Iterator<Item = ClaimId> {
-        let (keys, others) = match scope {
-            Scope::Keys(keys) => (&keys[..], &self.of_batches.wide),
-            Scope::Slots(_) | Scope::All => (&[][..], &self.of_batches.all),
+        let (keys, others) = match scope.indexed_keys() {
+            Some(keys) => (keys, &self.of_batches.wide),
+            None => (&[][..], &self.of_batches.all),
         };
         let on_keys = keys.iter().flat_map(|key| self.of_batches.on(*key));
         on_keys.chain(others.iter().copied().filter(|id| self.claims[id].scope.overlaps(scope)))
@@ -330,10 +334,10 @@ impl Locks {
         };
         // Commands do not conflict with each other. Of the thousands that may wait for a key, the last one will do.
         let (commands, none) = (&self.of_commands, BTreeSet::new());
-        let (keys, others) = match &claim.scope {
+        let (keys, others) = match claim.scope.indexed_keys() {
             _ if !claim.mode.is_of_batch() => (&[][..], &none),
-            Scope::Keys(keys) => (&keys[..], &commands.wide),
-            Scope::Slots(_) | Scope::All => (&[][..], &commands.all),
+            Some(keys) => (keys, &commands.wide),
+            None => (&[][..], &commands.all),
         };
         let on_keys = keys.iter().filter_map(|key| commands.before(*key, id).rfind(is_obstacle));
         let others = others.iter().filter(|other| self.claims[*other].scope.overlaps(&claim.scope));

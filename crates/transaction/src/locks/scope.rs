@@ -8,6 +8,9 @@ use keyspace::across::{KeyId, Reach};
 
 use super::ClaimId;
 
+/// A claim on more keys is searched instead of being indexed, which would hold up all other commands meanwhile.
+const INDEXED_KEYS_MAX: usize = 1024;
+
 /// What a claim covers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Scope {
@@ -39,9 +42,18 @@ impl Scope {
         }
     }
 
+    /// Its keys, if an [`Index`] has each of them.
+    pub(super) fn indexed_keys(&self) -> Option<&[KeyId]> {
+        match self {
+            Scope::Keys(keys) if keys.len() <= INDEXED_KEYS_MAX => Some(keys),
+            _ => None,
+        }
+    }
+
     pub(super) fn overlaps(&self, other: &Scope) -> bool {
         match (self, other) {
             (Scope::All, _) | (_, Scope::All) => true,
+            (Scope::Keys(many), Scope::Keys(few)) if many.len() > few.len() => other.overlaps(self),
             (Scope::Keys(keys), other) | (other, Scope::Keys(keys)) => {
                 keys.iter().any(|key| other.contains(*key))
             }
@@ -54,7 +66,7 @@ impl Scope {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Index {
     pub(super) all: BTreeSet<ClaimId>,
-    /// Those on slots, or on the whole shard.
+    /// Those on very many keys, on slots, or on the whole shard.
     pub(super) wide: BTreeSet<ClaimId>,
     by_key: BTreeSet<(KeyId, ClaimId)>,
 }
@@ -62,18 +74,18 @@ pub(super) struct Index {
 impl Index {
     pub(super) fn insert(&mut self, claim: ClaimId, scope: &Scope) {
         self.all.insert(claim);
-        match scope {
-            Scope::Keys(keys) => self.by_key.extend(keys.iter().map(|key| (*key, claim))),
-            Scope::Slots(_) | Scope::All => _ = self.wide.insert(claim),
+        match scope.indexed_keys() {
+            Some(keys) => self.by_key.extend(keys.iter().map(|key| (*key, claim))),
+            None => _ = self.wide.insert(claim),
         }
     }
 
     pub(super) fn remove(&mut self, claim: ClaimId, scope: &Scope) {
         self.all.remove(&claim);
-        match scope {
+        match scope.indexed_keys() {
             _ if self.all.is_empty() => *self = Index::default(),
-            Scope::Keys(keys) => keys.iter().for_each(|key| _ = self.by_key.remove(&(*key, claim))),
-            Scope::Slots(_) | Scope::All => _ = self.wide.remove(&claim),
+            Some(keys) => keys.iter().for_each(|key| _ = self.by_key.remove(&(*key, claim))),
+            None => _ = self.wide.remove(&claim),
         }
     }
 

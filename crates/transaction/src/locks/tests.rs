@@ -115,3 +115,23 @@ fn a_hundred_thousand_claims_of_a_session_or_on_one_key_cost_what_they_cover() {
     let decided = decided(&mut locks);
     assert_eq!((decided.len(), decided.last()), (2 * MANY + 1, Some(&(last, Ok(())))));
 }
+
+#[test]
+fn a_claim_on_very_many_keys_covers_only_those() {
+    let names: Vec<String> = (0..6000).map(|n| n.to_string()).collect();
+    let (mut locks, names) = (Locks::default(), Vec::from_iter(names.iter().map(String::as_str)));
+    let earlier = write(&mut locks, &["7"]);
+    let large = batch(&mut locks, 1, &names[..3000], Waits);
+    let beside = batch(&mut locks, 2, &names[3000..], Tries);
+    assert_eq!(decided(&mut locks), [(earlier, Ok(())), (beside, Ok(()))]);
+    locks.release(earlier);
+    let overlapping = batch(&mut locks, 3, &names[2999..5000], Tries);
+    assert_eq!(decided(&mut locks), [(large, Ok(())), (overlapping, Err(Refusal::Conflict))]);
+    assert!(locks.blocks(Mode::Read, &keys(&["7"]), &[]));
+    assert!(!locks.blocks(Mode::Write, &keys(&["other"]), &[]));
+    let holds = |name: Option<&[u8]>| locks.is_held_by(owner(1), name.map(KeyId::of));
+    assert_eq!([Some(&b"7"[..]), Some(b"3000"), None].map(holds), [true, false, false]);
+    [large, beside, overlapping].into_iter().for_each(|claim| locks.release(claim));
+    locks.take_news();
+    assert_eq!(locks, Locks::default());
+}
