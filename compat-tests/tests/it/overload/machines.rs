@@ -2,7 +2,7 @@
 
 use compat_tests::client::Client;
 use compat_tests::gray::Testbed;
-use compat_tests::machines::{LIMIT, Machines, log_in};
+use compat_tests::machines::{LIMIT, Machines, PASSWORD, log_in};
 use compat_tests::{cgroup, wait};
 
 use super::MB;
@@ -101,8 +101,11 @@ fn a_full_machine_survives_dumps_and_its_restart() {
     };
     let stored = lengths(&mut client);
     std::thread::scope(|scope| {
-        for (n, mut client) in (0..6).map(|n| (n, testbed.machines.client(0))) {
+        for n in 0..6 {
+            // They wait for memory one after the other.
+            let mut client = Client::connect_within(testbed.machines.port(0), LIMIT).unwrap();
             scope.spawn(move || {
+                assert_eq!(client.call(&["AUTH", PASSWORD]).text(), "OK");
                 let reply = client.call(&["DUMP", &format!("h{n}")]);
                 assert!(!reply.is_error() || reply.to_string().contains("OOM "), "{reply}");
             });
