@@ -13,7 +13,8 @@
 //!   of a slot that moves, and imported ones.
 //!
 //! Even one result can be more than a machine has left. So an entry also has a *ceiling* for the growth of the data,
-//! and a handler spends the memory of what it builds from what is left below that. These charges are a format of level 5.
+//! and a handler spends the memory of what it builds from what is left below that. These charges are a format of
+//! level 5.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
