@@ -7,12 +7,12 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Wake, Waker, ready};
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
-use futures::task::AtomicWaker;
 use tokio::io::AsyncWrite;
+
+use crate::burst::Burst;
 
 /// With more, a system call costs less than the copy.
 const COLLECTED_BYTES_MAX: usize = 32 << 10;
@@ -24,19 +24,6 @@ pub(crate) struct Coalescer {
     /// Something was written that is not flushed yet.
     is_dirty: bool,
     burst: Arc<Burst>,
-}
-
-#[derive(Default)]
-struct Burst {
-    is_over: AtomicBool,
-    task: AtomicWaker,
-}
-
-impl Wake for Burst {
-    fn wake(self: Arc<Burst>) {
-        self.is_over.store(true, Ordering::Release);
-        self.task.wake();
-    }
 }
 
 impl Coalescer {
@@ -55,10 +42,9 @@ impl Coalescer {
         } else {
             slices.iter().for_each(|slice| self.collected.extend_from_slice(slice));
         }
-        self.burst.task.register(cx.waker());
+        self.burst.wake_at_end(cx);
         if !std::mem::replace(&mut self.is_dirty, true) {
-            self.burst.is_over.store(false, Ordering::Release);
-            base::wake_after_burst(&Waker::from(Arc::clone(&self.burst)));
+            self.burst.begin();
         }
         Poll::Ready(Ok(bytes))
     }
@@ -72,8 +58,7 @@ impl Coalescer {
         if !self.is_dirty {
             return Poll::Ready(Ok(()));
         }
-        self.burst.task.register(cx.waker());
-        if self.burst.is_over.load(Ordering::Acquire) {
+        if self.burst.is_over(cx) {
             ready!(self.poll_drain(socket, cx))?;
             ready!(Pin::new(socket).poll_flush(cx))?;
             self.is_dirty = false;

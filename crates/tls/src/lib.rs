@@ -14,11 +14,13 @@
 //!
 //! Leaves out: authorization. Callers check what a [`Certificate`] names.
 
+mod burst;
 mod coalescer;
 mod credentials;
 mod issue;
 pub mod names;
 mod outside;
+mod pacer;
 mod resolver;
 mod segments;
 mod socket;

@@ -12,6 +12,7 @@ use tokio_rustls::TlsStream;
 use tonic::transport::server::Connected;
 
 use crate::coalescer::Coalescer;
+use crate::pacer::Pacer;
 use crate::{Certificate, Peer};
 
 /// Time for the answer that says why a connection ends.
@@ -22,6 +23,8 @@ pub struct PeerStream {
     inner: Inner,
     hangup: Hangup,
     coalescer: Option<Coalescer>,
+    reads: Pacer,
+    writes: Pacer,
 }
 
 /// Ends the connection over which a request came.
@@ -48,22 +51,20 @@ enum Inner {
     Tunnel(Box<dyn Io>, Option<Certificate>),
 }
 
-trait Io: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Io for T {}
 
 impl From<DuplexStream> for PeerStream {
     fn from(stream: DuplexStream) -> PeerStream {
-        let inner = Inner::Tunnel(Box::new(stream), None);
-        PeerStream { inner, hangup: Hangup::default(), coalescer: None }
+        PeerStream::new(Inner::Tunnel(Box::new(stream), None))
     }
 }
 
 impl From<TlsStream<DuplexStream>> for PeerStream {
     fn from(stream: TlsStream<DuplexStream>) -> PeerStream {
         let certificate = certificate_of(&stream);
-        let inner = Inner::Tunnel(Box::new(stream), certificate);
-        PeerStream { inner, hangup: Hangup::default(), coalescer: None }
+        PeerStream::new(Inner::Tunnel(Box::new(stream), certificate))
     }
 }
 
@@ -73,18 +74,22 @@ fn certificate_of<T>(stream: &TlsStream<T>) -> Option<Certificate> {
 
 impl From<TcpStream> for PeerStream {
     fn from(stream: TcpStream) -> PeerStream {
-        PeerStream { inner: Inner::Plain(stream), hangup: Hangup::default(), coalescer: None }
+        PeerStream::new(Inner::Plain(stream))
     }
 }
 
 impl From<TlsStream<TcpStream>> for PeerStream {
     fn from(stream: TlsStream<TcpStream>) -> PeerStream {
-        let inner = Inner::Tls(Box::new(stream));
-        PeerStream { inner, hangup: Hangup::default(), coalescer: None }
+        PeerStream::new(Inner::Tls(Box::new(stream)))
     }
 }
 
 impl PeerStream {
+    fn new(inner: Inner) -> PeerStream {
+        let (hangup, reads, writes) = Default::default();
+        PeerStream { inner, hangup, coalescer: None, reads, writes }
+    }
+
     /// For a connection that many streams share: it writes once for each burst of work. Its task must keep reading.
     #[must_use]
     pub fn coalescing(self) -> PeerStream {
@@ -115,7 +120,7 @@ impl AsyncRead for PeerStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let PeerStream { inner, hangup, coalescer } = self.get_mut();
+        let PeerStream { inner, hangup, coalescer, reads, .. } = self.get_mut();
         if hangup.is_due() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
@@ -123,11 +128,15 @@ impl AsyncRead for PeerStream {
             // A full socket must not keep this side from reading.
             let _: Poll<()> = coalescer.poll_due(inner, cx)?;
         }
-        match inner {
+        ready!(reads.poll_ready(cx));
+        let before = buffer.filled().len();
+        let read = match inner {
             Inner::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
             Inner::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
             Inner::Tunnel(stream, _) => Pin::new(stream).poll_read(cx, buffer),
-        }
+        };
+        reads.count(buffer.filled().len() - before);
+        read
     }
 }
 
@@ -137,10 +146,7 @@ impl AsyncWrite for PeerStream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match self.coalescer {
-            Some(_) => self.poll_write_vectored(cx, &[IoSlice::new(bytes)]),
-            None => Pin::new(&mut self.get_mut().inner).poll_write(cx, bytes),
-        }
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -148,10 +154,17 @@ impl AsyncWrite for PeerStream {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            PeerStream { inner, coalescer: Some(it), .. } => it.poll_write(inner, cx, slices),
-            PeerStream { inner, .. } => Pin::new(inner).poll_write_vectored(cx, slices),
-        }
+        let PeerStream { inner, coalescer, writes, .. } = self.get_mut();
+        ready!(writes.poll_ready(cx));
+        let written = match (coalescer, slices) {
+            (Some(coalescer), _) => coalescer.poll_write(inner, cx, slices),
+            (None, [bytes]) => Pin::new(inner).poll_write(cx, bytes),
+            (None, _) => Pin::new(inner).poll_write_vectored(cx, slices),
+        };
+        written.map_ok(|bytes| {
+            writes.count(bytes);
+            bytes
+        })
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

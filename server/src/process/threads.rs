@@ -9,10 +9,6 @@ use base::long_work;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// A busy worker looks at its sockets and timers after so many tasks. One that handles parts of large values takes
-/// milliseconds, so tokio's 61 would hold small commands for a quarter of a second.
-const TASKS_PER_POLL: u32 = 7;
-
 /// How many threads can run at once.
 pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
@@ -26,7 +22,6 @@ pub fn raft_runtime(workers: usize, keep_alive: Duration) -> io::Result<Runtime>
     threads
         .worker_threads(workers.max(1))
         .thread_name("raft")
-        .event_interval(TASKS_PER_POLL)
         .on_thread_start(long_work::mark_raft_thread)
         .thread_keep_alive(keep_alive)
         .enable_all()
