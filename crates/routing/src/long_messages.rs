@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use futures::Stream;
 use futures::future::BoxFuture;
 use memory::{Account, CHUNK_BYTES, Held, Memory, NoRoom};
+use prost::Message;
 use proto::forward::{ExecuteRequest, ExecuteResponse};
 use shard::{FREE_ROOM_BYTES, Replies};
 use tokio::sync::mpsc;
@@ -34,30 +35,46 @@ pub(crate) struct Interleaved<M> {
     /// Bounded by the requests in flight.
     long: VecDeque<Box<dyn Iterator<Item = M> + Send>>,
     passed: usize,
-    /// After a part, the thread looks at its sockets. Between two nodes of one process, nothing else would make it.
+    /// What the first long message has sent in its turn, and all of them since the last pause.
+    turn_bytes: usize,
+    unpaused_bytes: usize,
+    /// After a chunk's worth of parts, the thread looks at its sockets. Between two nodes of one process, nothing
+    /// else would make it.
     pause: Option<BoxFuture<'static, ()>>,
 }
 
-impl<M> Interleaved<M> {
+impl<M: Message> Interleaved<M> {
     pub(crate) fn channel(capacity: usize) -> (mpsc::Sender<Sent<M>>, Interleaved<M>) {
         let (sender, arriving) = mpsc::channel(capacity);
-        (sender, Interleaved { arriving, long: VecDeque::new(), passed: 0, pause: None })
+        let (long, passed, turn_bytes, unpaused_bytes) = Default::default();
+        (sender, Interleaved { arriving, long, passed, turn_bytes, unpaused_bytes, pause: None })
     }
 
     fn next_part(&mut self) -> Option<M> {
         self.passed = 0;
         loop {
-            let mut parts = self.long.pop_front()?;
-            if let Some(part) = parts.next() {
-                self.long.push_back(parts);
-                self.pause = Some(Box::pin(yield_now()));
-                return Some(part);
+            let Some(part) = self.long.front_mut()?.next() else {
+                self.long.pop_front();
+                self.turn_bytes = 0;
+                continue;
+            };
+            let bytes = part.encoded_len();
+            self.turn_bytes += bytes;
+            if self.turn_bytes >= CHUNK_BYTES {
+                self.long.rotate_left(1);
+                self.turn_bytes = 0;
             }
+            self.unpaused_bytes += bytes;
+            if self.unpaused_bytes >= CHUNK_BYTES {
+                self.pause = Some(Box::pin(yield_now()));
+                self.unpaused_bytes = 0;
+            }
+            return Some(part);
         }
     }
 }
 
-impl<M> Stream for Interleaved<M> {
+impl<M: Message> Stream for Interleaved<M> {
     type Item = M;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<M>> {
@@ -193,7 +210,7 @@ impl ArrivingResponse {
 
 #[cfg(test)]
 mod tests {
-    use futures::StreamExt;
+    use futures::{FutureExt, StreamExt};
 
     use super::*;
 
@@ -221,6 +238,18 @@ mod tests {
         }
         assert!(arrived == all);
         assert_eq!(memory.held_bytes(Account::Requests), 0);
+    }
+
+    #[test]
+    fn the_parts_of_long_messages_are_sent_in_turns_of_a_chunk() {
+        let (sender, mut sent) = Interleaved::channel(4);
+        for id in 1..=2 {
+            let parts = (0..3).map(move |_| writes(id, CHUNK_BYTES / 2));
+            assert!(sender.try_send(Sent::Long(Box::new(parts))).is_ok());
+        }
+        let mut next = || sent.next().now_or_never().flatten().map_or(0, |part| part.id);
+        // 0 is a pause.
+        assert_eq!([(); 8].map(|()| next()), [1, 1, 0, 2, 2, 0, 1, 2]);
     }
 
     #[test]

@@ -217,6 +217,7 @@ fn endpoint(address: &str) -> StorageResult<Endpoint> {
         .keep_alive_while_idle(true)
         .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
+        .max_frame_size(limits::FRAME_BYTES_MAX)
         // h2 counts these over the connection's whole life: each late answer to a cancelled heartbeat is
         // one, and after 1,024 the connection would end, even during a snapshot. Peers are trusted, so
         // there is no limit.

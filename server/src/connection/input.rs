@@ -24,7 +24,7 @@ const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
 const COPIES: usize = 3;
 
 /// The buffer of a long request grows by this factor, so that little of it is copied. Only what is filled is resident.
-const GROWTH: usize = 8;
+const GROWTH: usize = 16;
 
 /// What the parser and the dispatcher need for each argument.
 const ARGUMENT_BYTES: usize = 32;
