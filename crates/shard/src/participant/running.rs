@@ -21,7 +21,7 @@ use crate::watch::WatchFlag;
 pub const STEP_BYTES_MAX: usize = 512 << 20;
 
 /// What a replica holds for each command of a step while it applies their effects, beside its bytes.
-const PART_BYTES: usize = 256;
+const EFFECT_BYTES: usize = 256;
 
 /// The keys that a refusal names.
 const HELD_KEYS_MAX: usize = 256;
@@ -245,7 +245,7 @@ fn run_commands(
             return Err(malformed("a record that is no command"));
         };
         let (before, ran) = (draft.effects_bytes(), draft.run(db, &args, &mut replies));
-        parts_bytes += if draft.effects_bytes() > before { PART_BYTES } else { 0 };
+        parts_bytes += if draft.effects_bytes() > before { EFFECT_BYTES } else { 0 };
         if draft.wanted_bytes().is_some() || replies.len() > replies_bytes_max {
             *wanted_bytes = draft.wanted_bytes().unwrap_or(0).saturating_add(replies.len()) as u64;
             return Err(Status::TooLarge);
