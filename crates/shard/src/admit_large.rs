@@ -68,7 +68,8 @@ impl Shard {
     }
 
     fn enter_window(&self, bytes: usize) -> impl Future<Output = OwnedSemaphorePermit> + use<> {
-        self.large_writes.window.clone().enter_for(bytes, self.group.quorum_round_trip())
+        let commit = self.group.peers().health().detector().commit_time();
+        self.large_writes.window.clone().enter_for(bytes, self.group.quorum_round_trip(), commit)
     }
 
     /// Resolves when all parts are applied here.
