@@ -24,6 +24,9 @@ pub const SMALL_BYTES_MAX: usize = 4 << 20;
 /// Small reservations may exceed the pool by this share of it.
 const SMALL_ONE_IN: usize = 4;
 
+/// A guess leaves this share of the free memory, which may shrink until it is reserved.
+const KEPT_FREE_ONE_IN: usize = 4;
+
 /// See the module's documentation.
 const PATIENCE: Duration = Duration::from_millis(if cfg!(test) { 200 } else { 1_000 });
 const STUCK_MAX: Duration = PATIENCE.saturating_mul(3);
@@ -181,6 +184,13 @@ impl Memory {
         held.grow(bytes).await.map(|()| held)
     }
 
+    /// What to reserve for work that `had` too little, and guesses that it needs so much. It takes what is free
+    /// instead of waiting for all of that: those who hold the rest may be waiting for this work.
+    pub fn affordable_bytes(&self, had: usize, guess: usize) -> usize {
+        let free = self.spare_bytes();
+        guess.min((free - free / KEPT_FREE_ONE_IN).max(had + had / 2).max(SMALL_BYTES_MAX))
+    }
+
     /// The most that a reservation could get when all others have ended.
     pub fn obtainable_bytes(&self) -> usize {
         self.obtainable(&self.plan(), 0).max(SMALL_BYTES_MAX)
@@ -311,11 +321,13 @@ impl Held {
     }
 
     /// For how long the accounts may stand still. Room that is reserved for replies is of no use to work: its holders
-    /// may be queued behind that.
+    /// may be queued behind that. Neither is what other waiters have, who in turn wait for that room.
     fn silence_max(&self, bytes: usize, obtainable: usize) -> Duration {
         let for_replies = self.memory.reserved[Account::Replies as usize].load(Ordering::Relaxed);
-        // It is neither released nor free.
-        let is_stuck = self.account == Account::Work && bytes + 2 * for_replies > obtainable;
+        let of_waiters = self.memory.waiting_bytes.load(Ordering::SeqCst);
+        // They are neither released nor free.
+        let is_stuck =
+            self.account == Account::Work && bytes + 2 * (for_replies + of_waiters) > obtainable;
         if is_stuck { STUCK_MAX } else { SILENCE_MAX }
     }
 
@@ -445,6 +457,26 @@ mod tests {
         let _queued = at_once(&memory, 300);
         let work = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Work, 700 * MB));
         assert!(work.await.unwrap().is_err());
+    }
+
+    #[tokio::test]
+    async fn work_does_not_wait_long_for_what_another_waiter_has() {
+        let memory = memory();
+        let mut request = memory.reserve(Account::Requests, 200 * MB).await.unwrap();
+        let _queued = at_once(&memory, 400);
+        let mut growing = pin!(request.grow(300 * MB));
+        assert!(poll!(&mut growing).is_pending());
+        let work = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Work, 400 * MB));
+        assert!(work.await.unwrap().is_err());
+    }
+
+    #[test]
+    fn a_guess_shrinks_to_what_is_free_but_exceeds_the_last_one() {
+        let memory = memory();
+        let affordable = |had: usize| memory.affordable_bytes(had * MB, 4 * had * MB) / MB;
+        assert_eq!(affordable(64), 256);
+        let _queued = at_once(&memory, 760);
+        assert_eq!([16, 64, 150].map(affordable), [64, 150, 225]);
     }
 
     #[tokio::test]

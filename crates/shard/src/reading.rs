@@ -122,12 +122,16 @@ impl Reader {
                     Lane::for_bytes(bytes)
                 }
             };
+            // A search cannot tell how much more it needs.
+            let guessed_after =
+                Some(had_bytes).filter(|_| matches!((kind, lack), (Kind::Search, Lack::Work(_))));
             let (turn, held) = tokio::select! {
                 biased;
-                found = self.turn_and_room(lane, room.bytes) => found,
+                found = self.turn_and_room(lane, room.bytes, guessed_after) => found,
                 () = &mut left => return (segment, ReadResult::Ended(Outcome::NotLeader)),
             };
             let Ok(mut held) = held else { return (segment, ReadResult::NoRoom) };
+            room.bytes = held.bytes();
             let (reader, its_room) = (self.clone(), room.clone());
             let mut running = std::pin::pin!(turn.run(move || {
                 let result = reader.attempt(&mut segment, now_ms, &its_room);
@@ -152,13 +156,16 @@ impl Reader {
         }
     }
 
-    /// The thread first: those who wait for one hold no memory, which other lanes could use.
+    /// The thread first: those who wait for one hold no memory, which other lanes could use. The bytes may be a guess,
+    /// after an attempt with so many has failed.
     async fn turn_and_room(
         &self,
         lane: Lane,
         bytes: usize,
+        guessed_after: Option<usize>,
     ) -> (memory::Turn, Result<Held, NoRoom>) {
         let turn = self.memory.turn(lane).await;
+        let bytes = guessed_after.map_or(bytes, |had| self.memory.affordable_bytes(had, bytes));
         (turn, self.memory.reserve(Account::Work, bytes).await)
     }
 

@@ -7,12 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::Backoff;
 use base::random::random_u64;
 use futures::future::join_all;
 use keyspace::command::Flags;
 use keyspace::slot::SLOTS;
 use keyspace::{Args, Command, encode_ranges};
-use memory::Lane;
+use memory::{Account, Lane, NoRoom, SMALL_BYTES_MAX};
 use resp::{Protocol, Reply, Value};
 use search::{Budget, CursorRequest, Error, Joined, Moment, Part, Request, Round, Wait};
 use shard::{Flaw, RunAs, ScriptUser, Segment, copying};
@@ -25,6 +26,12 @@ use crate::router::Router;
 /// Rounds that may be repeated because slots or definitions have changed, and the delay before each.
 const INTERRUPTIONS_MAX: usize = 100;
 const RETRY_DELAY: Duration = Duration::from_millis(2);
+
+/// A search that was refused memory is repeated for this long, after such pauses, while other clients hold that much.
+const CROWDED_MAX: Duration = Duration::from_secs(60);
+const CROWDED_DELAY_MIN: Duration = Duration::from_secs(1);
+const CROWDED_DELAY_MAX: Duration = Duration::from_secs(8);
+const CROWDED_BYTES_MIN: usize = 4 * SMALL_BYTES_MAX;
 
 /// The key whose shard keeps the cursors.
 const CURSORS_KEY: &[u8] = b"";
@@ -58,7 +65,7 @@ pub async fn search(
     let answer = match command.spec.flags {
         flags if flags.has(Flags::WRITE) => Ok(searching.change(args).await),
         flags if flags.has(Flags::NO_MULTI) => searching.read_cursor(args).await,
-        _ => searching.read(args).await,
+        _ => searching.read_in_turn(args).await,
     };
     searching.client.room.into_gathered(answer.unwrap_or_else(Reply::from), searching.bytes)
 }
@@ -78,6 +85,32 @@ impl Searching {
         segment.request.script(self.searcher.db, args, false, RunAs(self.searcher.user.clone()));
         let segment = self.client.router.execute_on_any_slots(segment).await;
         segment.response.into_replies().next().map_or(Reply::Null, reply)
+    }
+
+    /// A search takes its memory in steps, so it may hold what others need, and need what they hold. If it is the one
+    /// that is refused, it releases everything and begins again behind them.
+    async fn read_in_turn(&mut self, args: Args<'_>) -> search::Result<Reply<'static>> {
+        let mut waiting = None;
+        loop {
+            let answer = self.read(args).await;
+            match &answer {
+                Err(Error::TooLarge) => {}
+                Err(Error::Refused(text)) if text == NoRoom::TEXT => {}
+                _ => return answer,
+            }
+            let router = self.client.router.clone();
+            (self.client, self.bytes) = (ShardClient::new(&router, self.searcher.db, None), 0);
+            let of_others = [Account::Requests, Account::Replies, Account::Work]
+                .map(|account| router.shard.memory().held_bytes(account));
+            let (since, delays) = waiting.get_or_insert_with(|| {
+                (Instant::now(), Box::new(Backoff::new(CROWDED_DELAY_MIN, CROWDED_DELAY_MAX)))
+            });
+            if of_others.iter().sum::<usize>() < CROWDED_BYTES_MIN || since.elapsed() >= CROWDED_MAX
+            {
+                return answer;
+            }
+            sleep(delays.next_delay()).await;
+        }
     }
 
     async fn read(&mut self, args: Args<'_>) -> search::Result<Reply<'static>> {
