@@ -92,7 +92,9 @@ pub struct Memory {
     accounts: [AtomicUsize; Account::ALL.len()],
     /// The part of each that is reserved, and so may not be resident yet.
     reserved: [AtomicUsize; Account::ALL.len()],
-    /// The part of them whose holders wait for more.
+    /// The part of those that is known to be resident, and so is counted twice.
+    resident_bytes: AtomicUsize,
+    /// The part of the accounts whose holders wait for more.
     waiting_bytes: AtomicUsize,
     /// When the accounts exceed this, the process is measured again.
     measure_at_bytes: AtomicUsize,
@@ -139,6 +141,7 @@ impl Memory {
         Memory {
             accounts: Default::default(),
             reserved: Default::default(),
+            resident_bytes: AtomicUsize::new(0),
             waiting_bytes: AtomicUsize::new(0),
             measure_at_bytes: AtomicUsize::new(UNMEASURED_BYTES_MAX),
             table_bytes_max: AtomicUsize::new(usize::MAX),

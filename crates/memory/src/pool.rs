@@ -166,10 +166,14 @@ impl Memory {
         })
     }
 
-    /// Reserves memory for what cannot wait, however full its pool is.
+    /// Reserves memory for what cannot wait, however full its pool is. It alone gets what others count twice, or those
+    /// who can wait would leave it nothing.
     pub fn reserve_now(self: &Arc<Memory>, account: Account, bytes: usize) -> Result<Held, NoRoom> {
         let mut held = Held::none(self, account);
-        (bytes <= SMALL_BYTES_MAX || bytes <= self.spare_bytes()).then_some(()).ok_or(NoRoom)?;
+        let unallocated =
+            self.reserved_bytes().saturating_sub(self.resident_bytes.load(Ordering::Relaxed));
+        let fits = || bytes <= self.plan().spare_bytes.saturating_sub(unallocated);
+        (bytes <= SMALL_BYTES_MAX || fits()).then_some(()).ok_or(NoRoom)?;
         held.resize(bytes);
         Ok(held)
     }
@@ -235,7 +239,16 @@ impl Held {
 
     /// Says how much of it is allocated by now. The rest still has to fit when it grows.
     pub fn set_resident(&mut self, bytes: usize) {
+        let before = self.resident();
         self.resident_bytes = bytes;
+        self.count_resident(before);
+    }
+
+    fn count_resident(&self, before: usize) {
+        if self.is_reserved && self.resident() != before {
+            let change = self.resident().wrapping_sub(before);
+            self.memory.resident_bytes.fetch_add(change, Ordering::Relaxed);
+        }
     }
 
     /// What the measurements of the process have seen of it.
@@ -249,6 +262,7 @@ impl Held {
         if bytes == before {
             return;
         }
+        self.count_resident(self.resident_bytes.min(before));
         let change = bytes.wrapping_sub(before);
         memory.accounts[self.account as usize].fetch_add(change, Ordering::SeqCst);
         if self.is_reserved {
@@ -468,6 +482,20 @@ mod tests {
         assert!(poll!(&mut growing).is_pending());
         let work = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Work, 400 * MB));
         assert!(work.await.unwrap().is_err());
+    }
+
+    #[test]
+    fn what_cannot_wait_gets_the_memory_that_others_count_twice() {
+        let memory = memory();
+        let (mut queued, _input) =
+            (at_once(&memory, 720), memory.charge(Account::Replies, 240 * MB));
+        memory.measure();
+        assert!(memory.reserve_now(Account::Requests, 60 * MB).is_err());
+        queued.set_resident(240 * MB);
+        assert!(memory.reserve_now(Account::Requests, 240 * MB).is_ok());
+        assert!(memory.reserve_now(Account::Requests, 241 * MB).is_err());
+        drop(queued);
+        assert_eq!(memory.resident_bytes.load(Ordering::Relaxed), 0);
     }
 
     #[test]

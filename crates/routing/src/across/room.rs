@@ -32,7 +32,7 @@ const PART_BYTES: usize = 128;
 const HUGE_COPIES: usize = 3;
 
 /// For how long a transaction waits for a process that has no memory for it, and how often it looks.
-pub(super) const MEMORY_WAIT_MAX: Duration = Duration::from_secs(30);
+pub(super) const MEMORY_WAIT_MAX: Duration = Duration::from_secs(60);
 pub(super) const MEMORY_POLL: Duration = Duration::from_millis(100);
 
 /// What the replies to a batch's steps may take; 0: as much as a message can.
