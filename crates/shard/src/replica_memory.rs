@@ -56,7 +56,10 @@ impl ReplicaMemory {
             Some(self.data_bytes_max()).filter(|bytes| *bytes > 0),
         );
         let (of_machine, of_setting) = (fitting + excess_bytes, maxmemory.map(with_excess));
-        let evicts = self.settings.eviction().is_some_and(|it| self.keyspace.can_evict(it));
+        // An empty shard may get keys and an index before the next measurement.
+        let is_empty = || (0..self.keyspace.databases()).all(|db| self.keyspace.is_empty(db));
+        let evicts =
+            self.settings.eviction().is_some_and(|it| self.keyspace.can_evict(it) || is_empty());
         IndexLimit {
             data_bytes: of_setting.map_or(of_machine, |bytes| bytes.min(of_machine)),
             new_bytes: maxmemory
