@@ -7,6 +7,7 @@
 //! |---|---|
 //! | the limit of the process, and how much of it is in use | `system` |
 //! | how that is divided between data, clients and work | `plan` |
+//! | when freed memory is returned to the system early | `release` |
 //! | reservations, and who waits for them | `pool` |
 //! | equal parts of long replies, which are stored once | `chunks` |
 //! | threads for work that takes long | `lanes` |
@@ -20,6 +21,7 @@ mod chunks;
 mod lanes;
 mod plan;
 mod pool;
+mod release;
 mod system;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -38,6 +40,7 @@ pub use self::system::Usage;
 use self::chunks::Chunks;
 use self::lanes::Lanes;
 use self::pool::Pool;
+use self::release::ReleaseTrigger;
 use self::system::System;
 
 /// A measurement is used for this long, unless much has been allocated since.
@@ -82,7 +85,11 @@ pub trait Tenant: Send + Sync {
 
 /// Where the limit and the use of a process are read.
 enum Source {
-    System(System),
+    System {
+        system: System,
+        trigger: ReleaseTrigger,
+        release_soon: fn(),
+    },
     /// A simulation or a test, in which the process uses only its data and what is charged.
     Model,
 }
@@ -126,9 +133,14 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// The memory of this process.
-    pub fn of_process() -> Memory {
-        let memory = Memory::new(Source::System(System::find()), Lanes::with_threads());
+    /// The memory of this process. `release_soon` asks its allocator to return freed memory, and must not wait.
+    pub fn of_process(release_soon: fn()) -> Memory {
+        Memory::of_system(System::find(), release_soon)
+    }
+
+    fn of_system(system: System, release_soon: fn()) -> Memory {
+        let source = Source::System { system, trigger: ReleaseTrigger::new(), release_soon };
+        let memory = Memory::new(source, Lanes::with_threads());
         memory.measure();
         memory
     }
@@ -203,9 +215,13 @@ impl Memory {
         let held = self.all_held_bytes();
         let charged = held.saturating_sub(self.reserved_bytes());
         let usage = match &mut state.source {
-            Source::System(system) => {
+            Source::System { system, trigger, release_soon } => {
                 state.measured_at = Some(Instant::now());
-                system.usage(state.configured_bytes)
+                let usage = system.usage(state.configured_bytes);
+                if trigger.is_due(usage) {
+                    release_soon();
+                }
+                usage
             }
             Source::Model => {
                 let used_bytes = charged + sizes.iter().map(|(bytes, _)| bytes).sum::<usize>();
@@ -262,8 +278,8 @@ impl Memory {
         self.pressure.notified().await;
     }
 
-    /// What will be released.
-    fn all_held_bytes(&self) -> usize {
+    /// What all accounts hold that will be released.
+    pub fn all_held_bytes(&self) -> usize {
         [Account::Requests, Account::Replies, Account::Work]
             .into_iter()
             .map(|it| self.held_bytes(it))

@@ -38,6 +38,9 @@ pub struct Plan {
     pub usage: Usage,
     /// What is free beyond the margin.
     pub spare_bytes: usize,
+    /// What is resident, but neither the data with their usual overhead nor charged. Most of it leaves within seconds,
+    /// such as the old values of a checkpoint, or entries that are not applied yet.
+    pub(crate) transient_bytes: usize,
     /// Less than the margin is free.
     pub is_short: bool,
     /// By how much the data of each replica may grow, if all do; 0: the process is full.
@@ -90,9 +93,11 @@ impl Plan {
             (left / 2).max(work_bytes.min(CLIENTS_BYTES_MIN_MAX))
         };
         let spare_of_target = target.saturating_sub(usage.own_bytes + target / MARGIN_ONE_IN);
+        let lasting = data + data / 4 + count * REPLICA_BYTES;
         Plan {
             usage,
             spare_bytes,
+            transient_bytes: usage.own_bytes.saturating_sub(lasting + charged_bytes),
             is_short,
             growth_bytes: room.min(data_max.saturating_sub(data)) / count,
             replicas: count,

@@ -7,7 +7,7 @@
 //! 3. It has waited for [`PATIENCE`], and the process has more memory than it was advised to.
 //!
 //! It is refused if it could never fit, if only others that wait have the memory it needs, or if the accounts have
-//! stood still for [`SILENCE_MAX`].
+//! stood still for [`SILENCE_MAX`]. If the process is just larger than usual, it gets [`SHRINKING_MAX`] to shrink.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -30,6 +30,7 @@ const KEPT_FREE_ONE_IN: usize = 4;
 /// See the module's documentation.
 const PATIENCE: Duration = Duration::from_millis(if cfg!(test) { 200 } else { 1_000 });
 const STUCK_MAX: Duration = PATIENCE.saturating_mul(3);
+const SHRINKING_MAX: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 15 });
 const SILENCE_MAX: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 60 });
 
 /// How often the first waiter measures the process again. Data that are deleted release nothing here.
@@ -173,7 +174,9 @@ impl Memory {
         let unallocated =
             self.reserved_bytes().saturating_sub(self.resident_bytes.load(Ordering::Relaxed));
         let fits = || bytes <= self.plan().spare_bytes.saturating_sub(unallocated);
-        (bytes <= SMALL_BYTES_MAX || fits()).then_some(()).ok_or(NoRoom)?;
+        if bytes > SMALL_BYTES_MAX && !fits() {
+            return Err(held.refusal(bytes, Instant::now()));
+        }
         held.resize(bytes);
         Ok(held)
     }
@@ -198,6 +201,15 @@ impl Memory {
     /// The most that a reservation could get when all others have ended.
     pub fn obtainable_bytes(&self) -> usize {
         self.obtainable(&self.plan(), 0).max(SMALL_BYTES_MAX)
+    }
+
+    /// What the process is expected to free within seconds, beside that.
+    pub fn transient_bytes(&self) -> usize {
+        self.transient(&self.plan())
+    }
+
+    fn transient(&self, plan: &Plan) -> usize {
+        plan.transient_bytes.saturating_sub(self.resident_bytes.load(Ordering::Relaxed))
     }
 
     fn obtainable(&self, plan: &Plan, own_bytes: usize) -> usize {
@@ -305,14 +317,15 @@ impl Held {
         if !is_small {
             since = Instant::now();
         }
-        let (mut progress, mut hopeful_at, mut starved) = (Progress::new(), Instant::now(), None);
+        let (mut progress, mut hopeful_at, mut starved) = (Progress::new(), since, None);
         loop {
             let released = pool.released.notified();
             let (plan, is_impatient) = (memory.plan(), since.elapsed() >= PATIENCE);
             if self.take_room(bytes) || self.take_beyond(bytes, &plan, is_impatient) {
                 return Ok(());
             }
-            if !self.has_to_give_way(bytes, &plan) {
+            let missing = self.missing_bytes(bytes, &plan);
+            if missing == 0 {
                 hopeful_at = Instant::now();
             }
             if is_impatient {
@@ -320,43 +333,63 @@ impl Held {
                 memory.note_pressure();
             }
             // Freed memory takes a moment to return to the system.
-            let obtainable = memory.obtainable(&plan, self.bytes);
-            let is_hopeless = bytes > plan.usage.limit_bytes
-                || (is_impatient && bytes - self.resident() > obtainable)
-                || hopeful_at.elapsed() >= PATIENCE;
-            if is_hopeless
-                || progress.silence(memory.all_held_bytes()) >= self.silence_max(bytes, obtainable)
+            let hope = if missing > memory.transient(&plan) { PATIENCE } else { SHRINKING_MAX };
+            if bytes > plan.usage.limit_bytes
+                || hopeful_at.elapsed() >= hope
+                || progress.silence(memory.all_held_bytes()) >= self.silence_max(bytes, &plan)
             {
-                return Err(NoRoom);
+                return Err(self.refusal(bytes, since));
             }
             // It looks again in either case.
             let _ = timeout(RECHECK_INTERVAL, released).await;
         }
     }
 
+    /// Logs who has the memory that it has waited for `since` then.
+    #[cold]
+    fn refusal(&self, wanted: usize, since: Instant) -> NoRoom {
+        let memory = &self.memory;
+        tracing::debug!(
+            target: "ringfort_memory",
+            account = ?self.account,
+            wanted,
+            held = self.bytes,
+            waited = ?since.elapsed(),
+            spare = memory.plan().spare_bytes,
+            accounts = ?Account::ALL.map(|(account, name)| (name, memory.held_bytes(account))),
+            of_waiters = memory.waiting_bytes.load(Ordering::SeqCst),
+            "refused a reservation of memory"
+        );
+        NoRoom
+    }
+
     /// For how long the accounts may stand still. Room that is reserved for replies is of no use to work: its holders
     /// may be queued behind that. Neither is what other waiters have, who in turn wait for that room.
-    fn silence_max(&self, bytes: usize, obtainable: usize) -> Duration {
+    fn silence_max(&self, bytes: usize, plan: &Plan) -> Duration {
         let for_replies = self.memory.reserved[Account::Replies as usize].load(Ordering::Relaxed);
         let of_waiters = self.memory.waiting_bytes.load(Ordering::SeqCst);
         // They are neither released nor free.
-        let is_stuck =
-            self.account == Account::Work && bytes + 2 * (for_replies + of_waiters) > obtainable;
-        if is_stuck { STUCK_MAX } else { SILENCE_MAX }
+        let wanted = bytes + 2 * (for_replies + of_waiters);
+        match wanted.saturating_sub(self.memory.obtainable(plan, self.bytes)) {
+            missing if missing == 0 || self.account != Account::Work => SILENCE_MAX,
+            missing if missing <= self.memory.transient(plan) => SHRINKING_MAX,
+            _ => STUCK_MAX,
+        }
     }
 
-    /// Whether it waits for memory that only other waiters have, and is the one of them that must be refused: the one
-    /// that overdraws the pool, if any does.
-    fn has_to_give_way(&self, bytes: usize, plan: &Plan) -> bool {
+    /// What it would still lack if all others released their memory. Those who wait release nothing, so one of them
+    /// has to give way: the one that overdraws the pool, if any does.
+    fn missing_bytes(&self, bytes: usize, plan: &Plan) -> usize {
         let memory = &self.memory;
         let is_overdrawn = memory.pool(self.account).is_overdrawn.load(Ordering::SeqCst);
         let wanted = bytes - self.bytes + memory.reserved_bytes().saturating_sub(self.resident());
         let waiting = memory.waiting_bytes.load(Ordering::SeqCst);
         // A reservation that is resident frees its memory twice.
         let releasable = memory.all_held_bytes().saturating_sub(waiting).saturating_mul(2);
-        self.bytes > SMALL_BYTES_MAX
-            && (self.overdraws || !is_overdrawn)
-            && wanted > plan.spare_bytes.saturating_add(releasable)
+        let beside_waiters = wanted.saturating_sub(plan.spare_bytes.saturating_add(releasable));
+        let alone = (bytes - self.resident()).saturating_sub(memory.obtainable(plan, self.bytes));
+        let gives_way = self.bytes > SMALL_BYTES_MAX && (self.overdraws || !is_overdrawn);
+        if gives_way { alone.max(beside_waiters) } else { alone }
     }
 
     /// The first rule.
@@ -416,6 +449,7 @@ mod tests {
     use futures::{FutureExt, poll};
 
     use super::*;
+    use crate::system::System;
 
     const MB: usize = 1 << 20;
 
@@ -482,6 +516,27 @@ mod tests {
         assert!(poll!(&mut growing).is_pending());
         let work = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Work, 400 * MB));
         assert!(work.await.unwrap().is_err());
+    }
+
+    #[tokio::test]
+    async fn a_process_that_is_larger_than_its_data_gets_time_to_shrink() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = root.path().join("proc/self");
+        let set_size = |mb: usize| {
+            std::fs::write(folder.join("status"), format!("VmRSS: {} kB", mb << 10)).unwrap()
+        };
+        std::fs::create_dir_all(&folder).unwrap();
+        set_size(800);
+        let memory = Arc::new(Memory::of_system(System::below(root.path().into()), || {}));
+        memory.set_limit(1024 * MB);
+        let began = Instant::now();
+        assert!(memory.reserve(Account::Replies, 300 * MB).await.is_err());
+        assert!(began.elapsed() >= SHRINKING_MAX);
+        let mut waiter = pin!(memory.reserve(Account::Replies, 300 * MB));
+        assert!(poll!(&mut waiter).is_pending());
+        set_size(400);
+        memory.measure();
+        assert!(waiter.await.is_ok());
     }
 
     #[test]

@@ -86,7 +86,7 @@ impl System {
         System::below(PathBuf::from("/"))
     }
 
-    fn below(root: PathBuf) -> System {
+    pub(crate) fn below(root: PathBuf) -> System {
         System { group: Group::find(&root), root, found_at: Instant::now() }
     }
 

@@ -105,14 +105,9 @@ impl Reader {
         loop {
             let had_bytes = if is_first { 0 } else { room.bytes };
             if lack.bytes() > room.bytes {
-                // The room for its reply may be reserved here. It is then neither released nor free.
-                let obtainable = self
-                    .memory
-                    .obtainable_bytes()
-                    .saturating_sub(segment.request.room.saturating_mul(2));
-                room.bytes = lack.bytes().min(obtainable.max(SMALL_BYTES_MAX));
-                if room.bytes <= had_bytes {
-                    return (segment, ReadResult::NoRoom);
+                match self.more_work_bytes(had_bytes, lack.bytes(), segment.request.room) {
+                    Some(bytes) => room.bytes = bytes,
+                    None => return (segment, ReadResult::NoRoom),
                 }
             }
             room.is_quick &= std::mem::take(&mut is_first);
@@ -154,6 +149,18 @@ impl Reader {
                 Err(next) => (lack, segment.response.held) = (next, None),
             }
         }
+    }
+
+    /// The memory for the next attempt of a read that `had` too little. Only if the process cannot give it more now, it
+    /// waits for what that is about to free. `None`: there is no more.
+    fn more_work_bytes(&self, had: usize, wanted: usize, reply_room: usize) -> Option<usize> {
+        let now = self.memory.obtainable_bytes();
+        // The room for its reply may be reserved here. It is then neither released nor free.
+        let for_work = |all: usize| all.saturating_sub(reply_room.saturating_mul(2));
+        [now, now + self.memory.transient_bytes()]
+            .map(|all| wanted.min(for_work(all).max(SMALL_BYTES_MAX)))
+            .into_iter()
+            .find(|bytes| *bytes > had)
     }
 
     /// The thread first: those who wait for one hold no memory, which other lanes could use. The bytes may be a guess,

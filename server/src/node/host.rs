@@ -116,7 +116,7 @@ impl Host {
             simulation: None,
             machine,
             log_threads,
-            memory: Arc::new(Memory::of_process()),
+            memory: Arc::new(Memory::of_process(crate::process::resident::release_soon)),
             serving: Mutex::default(),
             memory_watch: tokio::sync::Mutex::default(),
             hub: Hub::default(),

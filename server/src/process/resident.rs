@@ -4,12 +4,15 @@
 //! to a small node, and the kernel fills in what the allocator has returned.
 
 use std::io;
+use std::sync::OnceLock;
+use std::thread::Thread;
 use std::time::Duration;
 
 use super::allocator;
 
-/// Interval of the checks.
+/// Interval of the checks, and the shortest one if [`release_soon`] asks for them.
 const INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Other threads return memory only after this time, so in practice never: clients would wait for them.
 const OTHERS_DELAY_MS: u16 = 60_000;
@@ -18,6 +21,9 @@ const OTHERS_DELAY_MS: u16 = 60_000;
 /// resident, of which each thread may have 40 MB.
 const HUGE_PAGES_FROM_BYTES: u64 = 512 << 20;
 const HUGE_PAGES_FREE_BYTES_MIN: usize = 1 << 30;
+
+/// The thread of [`keep_small`].
+static THREAD: OnceLock<Thread> = OnceLock::new();
 
 /// Starts a thread that does so until the process ends. A task would begin only when the data are loaded.
 pub fn keep_small() -> io::Result<()> {
@@ -28,7 +34,8 @@ pub fn keep_small() -> io::Result<()> {
     allocator::release_after(OTHERS_DELAY_MS);
     let work = || {
         loop {
-            std::thread::sleep(INTERVAL);
+            std::thread::sleep(INTERVAL_MIN);
+            std::thread::park_timeout(INTERVAL.saturating_sub(INTERVAL_MIN));
             allocator::release();
             allow_huge_pages(
                 base::resident_bytes() >= HUGE_PAGES_FROM_BYTES
@@ -36,7 +43,14 @@ pub fn keep_small() -> io::Result<()> {
             );
         }
     };
-    std::thread::Builder::new().name("memory".into()).spawn(work).map(drop)
+    let spawned = std::thread::Builder::new().name("memory".into()).spawn(work)?;
+    THREAD.get_or_init(|| spawned.thread().clone());
+    Ok(())
+}
+
+/// Lets that thread return freed memory now, instead of at the end of its interval.
+pub fn release_soon() {
+    THREAD.get().into_iter().for_each(Thread::unpark);
 }
 
 /// Call it with `false` before much is allocated.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use base::random::random_u64;
 use proto::transaction::{Answer, Status};
 use resp::Reply;
 use shard::{Outcome, ReplySink};
@@ -16,6 +17,9 @@ use super::steps::answer_with;
 use crate::batches::Member;
 use crate::execute::{LOCKED, MOVED_POLL, MOVING_MAX, NO_LEADER, Refused};
 use crate::router::{LEADER_POLL, Router};
+
+/// The pauses between attempts that find no memory are random, and grow by up to this.
+const MEMORY_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Why an attempt cannot go on.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +38,9 @@ impl Router {
         since: Instant,
     ) -> Result<Member, Refused> {
         if status == Status::NoMemory {
-            sleep(MEMORY_POLL).await;
+            // Each attempt takes memory at the other shards, which other transactions may be waiting for.
+            let spread_ms = since.elapsed().min(MEMORY_PAUSE_MAX).as_millis() as u64;
+            sleep(MEMORY_POLL + Duration::from_millis(random_u64() % (spread_ms + 1))).await;
             return if since.elapsed() < MEMORY_WAIT_MAX {
                 Ok(member)
             } else {

@@ -13,7 +13,7 @@ use futures::future::join_all;
 use keyspace::command::Flags;
 use keyspace::slot::SLOTS;
 use keyspace::{Args, Command, encode_ranges};
-use memory::{Account, Lane, NoRoom, SMALL_BYTES_MAX};
+use memory::{Lane, NoRoom, SMALL_BYTES_MAX};
 use resp::{Protocol, Reply, Value};
 use search::{Budget, CursorRequest, Error, Joined, Moment, Part, Request, Round, Wait};
 use shard::{Flaw, RunAs, ScriptUser, Segment, copying};
@@ -100,13 +100,11 @@ impl Searching {
             }
             let router = self.client.router.clone();
             (self.client, self.bytes) = (ShardClient::new(&router, self.searcher.db, None), 0);
-            let of_others = [Account::Requests, Account::Replies, Account::Work]
-                .map(|account| router.shard.memory().held_bytes(account));
+            let of_others = router.shard.memory().all_held_bytes();
             let (since, delays) = waiting.get_or_insert_with(|| {
                 (Instant::now(), Box::new(Backoff::new(CROWDED_DELAY_MIN, CROWDED_DELAY_MAX)))
             });
-            if of_others.iter().sum::<usize>() < CROWDED_BYTES_MIN || since.elapsed() >= CROWDED_MAX
-            {
+            if of_others < CROWDED_BYTES_MIN || since.elapsed() >= CROWDED_MAX {
                 return answer;
             }
             sleep(delays.next_delay()).await;

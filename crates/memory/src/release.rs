@@ -1,0 +1,45 @@
+//! Decides when the allocator has to return freed memory ahead of its schedule.
+//!
+//! Freed memory stays resident for up to a second, and a measurement cannot tell it from used memory. Large requests
+//! free hundreds of megabytes in that time, for which the next ones would wait.
+
+use crate::system::Usage;
+
+/// A process that has less than half of its limit free may grow by this share of it between two releases.
+const GROWTH_ONE_IN: usize = 32;
+
+/// Follows the size of a process.
+pub(crate) struct ReleaseTrigger {
+    /// Its least size since the last release.
+    least_bytes: usize,
+}
+
+impl ReleaseTrigger {
+    pub(crate) fn new() -> ReleaseTrigger {
+        ReleaseTrigger { least_bytes: usize::MAX }
+    }
+
+    /// Takes a measurement, and returns whether to release now.
+    pub(crate) fn is_due(&mut self, usage: Usage) -> bool {
+        let growth = usage.own_bytes.saturating_sub(self.least_bytes);
+        let is_due =
+            usage.free_bytes < usage.limit_bytes / 2 && growth > usage.limit_bytes / GROWTH_ONE_IN;
+        if is_due || growth == 0 {
+            self.least_bytes = usage.own_bytes;
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_process_that_grows_beyond_half_of_its_limit_releases_early() {
+        let mut trigger = ReleaseTrigger::new();
+        let is_due = |mb: &usize| trigger.is_due(Usage::of_process(1024 << 20, mb << 20));
+        let sizes = [100, 500, 520, 540, 560, 560, 530, 565];
+        assert_eq!(Vec::from_iter(sizes.into_iter().filter(is_due)), [520, 560, 565]);
+    }
+}
