@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 /// A step is about a nanosecond, so this is some seconds.
 const STEPS_MAX: u64 = 4_000_000_000;
 
-/// The time of a query whatever its steps, and the steps between two looks at the clock.
+/// The processor time of a query whatever its steps, and the steps between two looks at the clock.
 const TIME_MAX: Duration = Duration::from_secs(10);
 const STEPS_PER_LOOK: u64 = 1 << 20;
 
@@ -26,11 +26,43 @@ const BYTES_MAX: usize = 512 << 20;
 const BRIEF_STEPS: u64 = 8_000_000;
 const BRIEF_TIME_MAX: Duration = Duration::from_millis(10);
 
-/// The steps and bytes that are left.
+/// When a query ends although it has steps left.
+#[derive(Clone, Copy)]
+enum Deadline {
+    Clock(Instant),
+    /// In the processor time of its thread, which a busy machine may keep waiting for most of the time.
+    #[cfg(target_os = "linux")]
+    Thread(Duration),
+}
+
+impl Deadline {
+    fn after_work(time: Duration) -> Deadline {
+        #[cfg(target_os = "linux")]
+        return Deadline::Thread(thread_time() + time);
+        #[cfg(not(target_os = "linux"))]
+        Deadline::Clock(Instant::now() + time)
+    }
+
+    fn has_passed(self) -> bool {
+        match self {
+            Deadline::Clock(end) => Instant::now() > end,
+            #[cfg(target_os = "linux")]
+            Deadline::Thread(end) => thread_time() > end,
+        }
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn thread_time() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    Duration::try_from(time).unwrap_or_default()
+}
+
+/// The steps and bytes that are left. It stays on the thread that has made it.
 pub struct Budget {
     steps: Cell<u64>,
     bytes: Cell<usize>,
-    until: Option<Instant>,
+    until: Option<Deadline>,
     /// Its caller has allowed fewer bytes than [`BYTES_MAX`].
     is_narrowed: bool,
     is_cancelled: Option<Box<dyn Fn() -> bool>>,
@@ -39,12 +71,17 @@ pub struct Budget {
 impl Budget {
     /// The budget of a query.
     pub fn full() -> Budget {
-        Budget { until: Some(Instant::now() + TIME_MAX), ..Budget::counted() }
+        Budget { until: Some(Deadline::after_work(TIME_MAX)), ..Budget::counted() }
+    }
+
+    /// The same for one that holds up writes. For those, its waiting counts too.
+    pub fn holding_writes() -> Budget {
+        Budget { until: Some(Deadline::Clock(Instant::now() + TIME_MAX)), ..Budget::counted() }
     }
 
     /// About ten milliseconds, for [`Moment::Briefly`](crate::Moment::Briefly).
     pub fn brief() -> Budget {
-        let until = Some(Instant::now() + BRIEF_TIME_MAX);
+        let until = Some(Deadline::Clock(Instant::now() + BRIEF_TIME_MAX));
         Budget { steps: Cell::new(BRIEF_STEPS), until, ..Budget::counted() }
     }
 
@@ -91,11 +128,7 @@ impl Budget {
         if self.is_cancelled.as_ref().is_some_and(|is_cancelled| is_cancelled()) {
             return Err(Error::Interrupted);
         }
-        if self.until.is_some_and(|until| Instant::now() > until) {
-            Err(Error::TooLong)
-        } else {
-            Ok(())
-        }
+        if self.until.is_some_and(Deadline::has_passed) { Err(Error::TooLong) } else { Ok(()) }
     }
 
     /// The steps that are left.
@@ -128,8 +161,17 @@ mod tests {
     #[test]
     fn a_query_ends_after_its_time_although_it_has_steps_left() {
         let late =
-            Budget { until: Some(Instant::now() - Duration::from_millis(1)), ..Budget::counted() };
-        assert_eq!((0..STEPS_PER_LOOK).try_for_each(|_| late.spend(1)), Err(Error::TooLong));
+            Budget { until: Some(Deadline::after_work(Duration::ZERO)), ..Budget::counted() };
+        assert_eq!((0..100 * STEPS_PER_LOOK).try_for_each(|_| late.spend(1)), Err(Error::TooLong));
         assert_eq!(Budget::full().spend(STEPS_MAX), Ok(()));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_time_in_which_a_query_has_no_processor_does_not_count() {
+        let time = Duration::from_millis(50);
+        let deadline = Deadline::after_work(time);
+        std::thread::sleep(2 * time);
+        assert!(!deadline.has_passed());
     }
 }

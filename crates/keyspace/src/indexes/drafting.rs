@@ -123,8 +123,11 @@ impl Drafting<'_> {
         let may_read = |prefix: &[u8]| may_access(prefix, false);
         for _ in 0..ROUNDS_MAX {
             let parts = self.parts(&round, args)?;
-            let budget =
-                if round.moment == Moment::Briefly { Budget::brief() } else { Budget::full() };
+            let budget = if round.moment == Moment::Briefly {
+                Budget::brief()
+            } else {
+                Budget::holding_writes()
+            };
             let join = |parts, protocol| {
                 search::join(request, (&round, parts), protocol, &may_read, &budget)
             };

@@ -230,7 +230,8 @@ fn draft_part(
         Arc::new(LiveIndex::new(name, definition.clone(), stored.unwrap_or(0), stored.is_some()))
     };
     let kept = stored.and_then(|stored| keyspace.indexes.find(definition, stored));
-    let (is_kept, live, budget) = (kept.is_some(), kept.unwrap_or_else(own), Budget::full());
+    let (is_kept, live, budget) =
+        (kept.is_some(), kept.unwrap_or_else(own), Budget::holding_writes());
     let pinned = loop {
         let pinned = live.current(keyspace, true);
         match pinned.filter(|it| it.built.is_whole() || request.accepts_unfinished()) {
