@@ -1,6 +1,7 @@
 //! `faults overload [CASE[+CASE]...]... [--minutes N] [--divisor N]`: runs the cases of overload one by one, and then
 //! random mixes of them. Cases that are joined by `+` run at once. The divisor shrinks them all.
 
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use compat_tests::overload::{CASES, Case, Cost, Overload};
@@ -8,6 +9,13 @@ use compat_tests::random::{self, Random};
 
 /// The time for mixes, unless cases are named.
 const MINUTES: u64 = 30;
+
+/// In these, requests that grow and searches each need what the other has reserved. They run before the random mixes.
+const TIGHT_MIXES: [&str; 3] = [
+    "large-multis+last-pages+flood",
+    "large-multis+cursors+large-searches",
+    "many-keys+cursors+last-pages",
+];
 
 /// How long a small command may wait beside one case, on an idle host.
 const WAIT_MAX: Duration = Duration::from_millis(250);
@@ -24,13 +32,16 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<(), String>
         match word.as_str() {
             "--minutes" => minutes = Some(number()?),
             "--divisor" => divisor = number()?.max(1) as usize,
-            names => rounds.push(names.split('+').map(case).collect::<Result<Vec<_>, _>>()?),
+            names => rounds.push(mix(names)?),
         }
     }
     let mixing =
         Duration::from_secs(60 * minutes.unwrap_or(if rounds.is_empty() { MINUTES } else { 0 }));
     if rounds.is_empty() {
         rounds.extend(CASES.iter().map(|case| vec![case]));
+        for names in TIGHT_MIXES {
+            rounds.push(mix(names)?);
+        }
     }
     let (seed, overload) = (random::seed(), Overload::start(divisor));
     println!("COMPAT_SEED={seed}; each machine has {} MB\n", overload.limit_bytes >> 20);
@@ -40,11 +51,12 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<(), String>
     );
     let round = |cases: &[&Case]| {
         let names = cases.iter().map(|case| case.name).collect::<Vec<_>>().join(" + ");
-        let round = std::panic::AssertUnwindSafe(|| overload.round(cases));
-        let Cost { time, set, read, bare_sync, peak_mb, extra_mb } =
-            std::panic::catch_unwind(round).map_err(|_| format!("FAILED: {names}"))?;
+        // A round that fails ends the program, so its name is shown first.
+        print!("| {names} ");
+        std::io::stdout().flush().expect("the output is open");
+        let Cost { time, set, read, bare_sync, peak_mb, extra_mb } = overload.round(cases);
         println!(
-            "| {names} | {:.1} | {} | {} | {} | {peak_mb} | {extra_mb} |",
+            "| {:.1} | {} | {} | {} | {peak_mb} | {extra_mb} |",
             time.as_secs_f64(),
             set.as_millis(),
             read.as_millis(),
@@ -52,22 +64,25 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<(), String>
         );
         let waits = [(set, cases[0].holds_writes), (read, cases[0].holds_reads)];
         let unexcused = waits.into_iter().filter(|(_, is_held)| !is_held).map(|(wait, _)| wait);
-        Ok::<_, String>(unexcused.max().unwrap_or_default())
+        unexcused.max().unwrap_or_default()
     };
     let mut failed = Vec::new();
     for cases in rounds {
-        match round(&cases) {
-            Ok(wait) if wait <= WAIT_MAX || cases.len() > 1 => {}
-            Ok(wait) => failed
-                .push(format!("SLOW: beside {}, a small command waited {wait:.0?}", cases[0].name)),
-            Err(failure) => failed.push(failure),
+        let wait = round(&cases);
+        if wait > WAIT_MAX && cases.len() == 1 {
+            failed
+                .push(format!("SLOW: beside {}, a small command waited {wait:.0?}", cases[0].name));
         }
     }
     let (began, mut random) = (Instant::now(), Random::new(seed));
     while began.elapsed() < mixing {
-        failed.extend(round(&Overload::mix(&mut random)).err());
+        round(&Overload::mix(&mut random));
     }
     if failed.is_empty() { Ok(()) } else { Err(failed.join("\n")) }
+}
+
+fn mix(names: &str) -> Result<Vec<&'static Case>, String> {
+    names.split('+').map(case).collect()
 }
 
 fn case(name: &str) -> Result<&'static Case, String> {
