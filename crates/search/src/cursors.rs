@@ -65,6 +65,16 @@ impl CursorRequest {
         Ok(CursorRequest { id, count, deletes: is(args[1], "DEL"), ..CursorRequest::default() })
     }
 
+    /// The size of the rows of a new cursor.
+    pub fn rows_bytes(&self) -> usize {
+        self.new.iter().flat_map(|(rows, _)| rows).map(Row::bytes).sum()
+    }
+
+    /// Frees those, once it is encoded.
+    pub fn drop_rows(&mut self) {
+        self.new = None;
+    }
+
     /// Its form between nodes.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)

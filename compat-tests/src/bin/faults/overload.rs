@@ -11,10 +11,11 @@ use compat_tests::random::{self, Random};
 const MINUTES: u64 = 30;
 
 /// In these, requests that grow and searches each need what the other has reserved. They run before the random mixes.
-const TIGHT_MIXES: [&str; 3] = [
+const TIGHT_MIXES: [&str; 4] = [
     "large-multis+last-pages+flood",
     "large-multis+cursors+large-searches",
     "many-keys+cursors+last-pages",
+    "long-lists+flood+cursors",
 ];
 
 /// How long a small command may wait beside one case, on an idle host.

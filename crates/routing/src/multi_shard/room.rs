@@ -15,6 +15,9 @@ const FIRST_BYTES: usize = 1 << 20;
 /// A part is held as it has arrived, decoded, and in the chunks for its client.
 const COPIES: usize = 3;
 
+/// A request is held encoded, as an argument, in its segment, and as a message or decoded.
+const REQUEST_COPIES: usize = 4;
+
 /// Parts of this size take a millisecond to decode or to join.
 pub(super) const QUICK_BYTES_MAX: usize = 128 << 10;
 
@@ -57,10 +60,11 @@ impl SharedRoom {
         Ok(*room)
     }
 
-    /// Waits for twice the memory that the parts have had.
-    pub(super) async fn double(&self) -> Result<(), NoRoom> {
+    /// Waits for the memory to send the joined parts on. They have so many bytes, and the parts are dropped.
+    pub(super) async fn for_request(&self, bytes: usize) -> Result<(), NoRoom> {
         let (held, _) = &mut *self.reserved.lock().await;
-        held.grow(2 * held.bytes()).await
+        held.set_resident(bytes);
+        held.grow(bytes.saturating_mul(REQUEST_COPIES)).await
     }
 
     /// Runs work on parts of so many bytes, on another thread unless they are few.

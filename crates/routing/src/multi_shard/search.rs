@@ -156,8 +156,8 @@ impl Searching {
             match self.join((request, args), &round, answers).await {
                 Ok(Ok(Joined::Reply(reply))) => return Ok(reply),
                 Ok(Ok(Joined::Cursor(mut later))) => {
-                    // Its rows are copied into a request as often again.
-                    self.client.room.double().await.map_err(|_| Error::TooLarge)?;
+                    let bytes = copying(self.bytes, || later.request.rows_bytes());
+                    self.client.room.for_request(bytes).await.map_err(|_| Error::TooLarge)?;
                     // Clients keep it in a signed integer, or in a double.
                     later.request.id = random_u64() >> 11 | 1;
                     self.ask_cursors(&mut later.request).await?;
@@ -289,6 +289,7 @@ impl Searching {
         request.token = random_u64();
         request.user = self.searcher.user.as_ref().map(|it| it.user.name[..].into());
         let encoded = copying(self.bytes, || request.encode());
+        copying(self.bytes, || request.drop_rows());
         match super::read_key(&self.client.router, 0, &[b"ringfort.cursor", &encoded, CURSORS_KEY])
             .await
         {
