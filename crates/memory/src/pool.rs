@@ -5,12 +5,13 @@
 //! 2. Nobody else overdraws the pool, and the process has the memory. So one request of any size goes on at a time,
 //!    and requests that grow step by step cannot wait for each other for ever.
 //! 3. It has waited for [`PATIENCE`], and the process has more memory than it was advised to.
+//! 4. The accounts have stood still for [`SILENCE_MAX`], and the process has the memory. It then overdraws the pool too.
 //!
-//! It is refused if it could never fit, if only others that wait have the memory it needs, or if the accounts have
-//! stood still for [`SILENCE_MAX`]. If the process is just larger than usual, it gets [`SHRINKING_MAX`] to shrink.
+//! It is refused if it could never fit, if only others that wait have the memory it needs, or if that silence ends
+//! without the memory. If the process is just larger than usual, it gets [`SHRINKING_MAX`] to shrink.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
@@ -53,14 +54,15 @@ pub(crate) struct Pool {
     waiters: AtomicUsize,
     /// Those of them who are first in their queues, and have run out of patience.
     starved: AtomicUsize,
-    is_overdrawn: AtomicBool,
+    /// The reservations that may exceed it.
+    overdrafts: AtomicUsize,
     released: Notify,
 }
 
 impl Pool {
     pub(crate) fn new(size: usize) -> Pool {
-        let (queues, waiters, starved, is_overdrawn, released) = Default::default();
-        Pool { size: size.into(), queues, waiters, starved, is_overdrawn, released }
+        let (queues, waiters, starved, overdrafts, released) = Default::default();
+        Pool { size: size.into(), queues, waiters, starved, overdrafts, released }
     }
 
     #[inline]
@@ -283,7 +285,7 @@ impl Held {
         if bytes < before {
             let pool = memory.pool(self.account);
             if bytes <= SMALL_BYTES_MAX && std::mem::take(&mut self.overdraws) {
-                pool.is_overdrawn.store(false, Ordering::SeqCst);
+                pool.overdrafts.fetch_sub(1, Ordering::SeqCst);
             }
             pool.note_release();
         } else if memory.all_held_bytes() > memory.measure_at_bytes.load(Ordering::Relaxed) {
@@ -321,7 +323,9 @@ impl Held {
         loop {
             let released = pool.released.notified();
             let (plan, is_impatient) = (memory.plan(), since.elapsed() >= PATIENCE);
-            if self.take_room(bytes) || self.take_beyond(bytes, &plan, is_impatient) {
+            let is_overdue =
+                progress.silence(memory.all_held_bytes()) >= self.silence_max(bytes, &plan);
+            if self.take_room(bytes) || self.take_beyond(bytes, &plan, is_impatient, is_overdue) {
                 return Ok(());
             }
             let missing = self.missing_bytes(bytes, &plan);
@@ -334,10 +338,7 @@ impl Held {
             }
             // Freed memory takes a moment to return to the system.
             let hope = if missing > memory.transient(&plan) { PATIENCE } else { SHRINKING_MAX };
-            if bytes > plan.usage.limit_bytes
-                || hopeful_at.elapsed() >= hope
-                || progress.silence(memory.all_held_bytes()) >= self.silence_max(bytes, &plan)
-            {
+            if bytes > plan.usage.limit_bytes || hopeful_at.elapsed() >= hope || is_overdue {
                 return Err(self.refusal(bytes, since));
             }
             // It looks again in either case.
@@ -381,7 +382,7 @@ impl Held {
     /// has to give way: the one that overdraws the pool, if any does.
     fn missing_bytes(&self, bytes: usize, plan: &Plan) -> usize {
         let memory = &self.memory;
-        let is_overdrawn = memory.pool(self.account).is_overdrawn.load(Ordering::SeqCst);
+        let is_overdrawn = memory.pool(self.account).overdrafts.load(Ordering::SeqCst) > 0;
         let wanted = bytes - self.bytes + memory.reserved_bytes().saturating_sub(self.resident());
         let waiting = memory.waiting_bytes.load(Ordering::SeqCst);
         // A reservation that is resident frees its memory twice.
@@ -406,8 +407,14 @@ impl Held {
         has_room
     }
 
-    /// The other two.
-    fn take_beyond(&mut self, bytes: usize, plan: &Plan, is_impatient: bool) -> bool {
+    /// The other rules.
+    fn take_beyond(
+        &mut self,
+        bytes: usize,
+        plan: &Plan,
+        is_impatient: bool,
+        is_overdue: bool,
+    ) -> bool {
         let (memory, more) = (&self.memory, bytes - self.bytes);
         let (pool, used) = (memory.pool(self.account), memory.pool_bytes(self.account));
         if more
@@ -423,7 +430,9 @@ impl Held {
             && bytes > SMALL_BYTES_MAX
             && (self.account == Account::Work || unread <= pool.size())
         {
-            self.overdraws = !pool.is_overdrawn.swap(true, Ordering::SeqCst);
+            let add = |count: usize| (count == 0 || is_overdue).then_some(count + 1);
+            self.overdraws =
+                pool.overdrafts.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).is_ok();
         }
         let is_granted = self.overdraws
             || (is_impatient
@@ -475,6 +484,16 @@ mod tests {
         assert_eq!(memory.held_bytes(Account::Replies), 550 * MB);
         drop((within, third));
         assert_eq!((memory.all_held_bytes(), memory.reserved_bytes(), memory.waiters()), (0, 0, 0));
+    }
+
+    #[tokio::test]
+    async fn a_waiter_is_not_refused_for_a_long_overdraft_while_the_process_has_the_memory() {
+        let memory = memory();
+        let overdraft = at_once(&memory, 500);
+        let mut second = memory.reserve(Account::Requests, 100 * MB).await.unwrap();
+        assert_eq!(second.grow(200 * MB).now_or_never(), Some(Ok(())));
+        drop((overdraft, second));
+        assert_eq!(memory.clients.overdrafts.load(Ordering::SeqCst), 0);
     }
 
     #[tokio::test]
