@@ -39,7 +39,7 @@ pub use self::system::Usage;
 
 use self::chunks::Chunks;
 use self::lanes::Lanes;
-use self::pool::Pool;
+use self::pool::{Line, Pool};
 use self::release::ReleaseTrigger;
 use self::system::System;
 
@@ -108,6 +108,7 @@ pub struct Memory {
     table_bytes_max: AtomicUsize,
     clients: Pool,
     work: Pool,
+    lines: [Line; Account::ALL.len()],
     chunks: Chunks,
     lanes: Lanes,
     state: Mutex<State>,
@@ -159,6 +160,7 @@ impl Memory {
             table_bytes_max: AtomicUsize::new(usize::MAX),
             clients: Pool::new(plan.clients_bytes),
             work: Pool::new(plan.work_bytes),
+            lines: Default::default(),
             chunks: Chunks::default(),
             lanes,
             state: Mutex::new(state),

@@ -1,11 +1,13 @@
 //! Reservations, and who waits for them. Clients have one pool, and work another.
 //!
 //! A reservation is granted by the first of these that applies:
-//! 1. The pool has room. Small reservations have some more, and a queue of their own.
+//! 1. The pool has room. Small reservations have some more, also if another account has filled it.
 //! 2. Nobody else overdraws the pool, and the process has the memory. So one request of any size goes on at a time,
 //!    and requests that grow step by step cannot wait for each other for ever.
 //! 3. It has waited for [`PATIENCE`], and the process has more memory than it was advised to.
-//! 4. The accounts have stood still for [`SILENCE_MAX`], and the process has the memory. It then overdraws the pool too.
+//! 4. It is for replies, has waited as long, only requests overdraw the pool, and the process has twice the memory. A
+//!    request keeps its memory until it has its replies, so those must not wait for requests.
+//! 5. The accounts have stood still for [`SILENCE_MAX`], and the process has the memory. It then overdraws the pool too.
 //!
 //! It is refused if it could never fit, if only others that wait have the memory it needs, or if that silence ends
 //! without the memory. If the process is just larger than usual, it gets [`SHRINKING_MAX`] to shrink.
@@ -22,7 +24,7 @@ use crate::{Account, Memory, Plan};
 /// The largest small reservation: a value of 1 MiB with its copies.
 pub const SMALL_BYTES_MAX: usize = 4 << 20;
 
-/// Small reservations may exceed the pool by this share of it.
+/// Small reservations may exceed the pool by this share of it. Each account may always have as much.
 const SMALL_ONE_IN: usize = 4;
 
 /// A guess leaves this share of the free memory, which may shrink until it is reserved.
@@ -49,8 +51,6 @@ impl NoRoom {
 
 pub(crate) struct Pool {
     size: AtomicUsize,
-    /// For small reservations, for others, and for those that grow. Only the holder of one asks for room.
-    queues: [Mutex<()>; 3],
     waiters: AtomicUsize,
     /// Those of them who are first in their queues, and have run out of patience.
     starved: AtomicUsize,
@@ -61,8 +61,8 @@ pub(crate) struct Pool {
 
 impl Pool {
     pub(crate) fn new(size: usize) -> Pool {
-        let (queues, waiters, starved, overdrafts, released) = Default::default();
-        Pool { size: size.into(), queues, waiters, starved, overdrafts, released }
+        let (waiters, starved, overdrafts, released) = Default::default();
+        Pool { size: size.into(), waiters, starved, overdrafts, released }
     }
 
     #[inline]
@@ -87,6 +87,15 @@ impl Pool {
             self.released.notify_waiters();
         }
     }
+}
+
+/// The waiters of one account. They never queue behind those of another.
+#[derive(Default)]
+pub(crate) struct Line {
+    /// For small reservations, for others, and for those that grow. Only the holder of one asks for room.
+    queues: [Mutex<()>; 3],
+    /// Its part of the overdrafts of its pool.
+    overdrafts: AtomicUsize,
 }
 
 /// Counts something until it is dropped.
@@ -285,6 +294,7 @@ impl Held {
         if bytes < before {
             let pool = memory.pool(self.account);
             if bytes <= SMALL_BYTES_MAX && std::mem::take(&mut self.overdraws) {
+                memory.lines[self.account as usize].overdrafts.fetch_sub(1, Ordering::SeqCst);
                 pool.overdrafts.fetch_sub(1, Ordering::SeqCst);
             }
             pool.note_release();
@@ -314,7 +324,7 @@ impl Held {
         let queue = if is_small { 0 } else { 1 + usize::from(self.bytes > SMALL_BYTES_MAX) };
         let _first = match self.overdraws {
             true => None,
-            false => Some(pool.queues[queue].lock().await),
+            false => Some(memory.lines[self.account as usize].queues[queue].lock().await),
         };
         if !is_small {
             since = Instant::now();
@@ -398,7 +408,10 @@ impl Held {
         let (memory, more) = (&self.memory, bytes - self.bytes);
         let (size, used) = (memory.pool(self.account).size(), memory.pool_bytes(self.account));
         let has_room = match bytes <= SMALL_BYTES_MAX {
-            true => used + more <= size + size / SMALL_ONE_IN,
+            true => {
+                memory.held_bytes(self.account) + more <= size / SMALL_ONE_IN
+                    || used + more <= size + size / SMALL_ONE_IN
+            }
             false => used + more <= size && more <= memory.spare_bytes(),
         };
         if has_room {
@@ -417,11 +430,9 @@ impl Held {
     ) -> bool {
         let (memory, more) = (&self.memory, bytes - self.bytes);
         let (pool, used) = (memory.pool(self.account), memory.pool_bytes(self.account));
-        if more
-            > plan
-                .spare_bytes
-                .saturating_sub(memory.reserved_bytes().saturating_sub(self.resident()))
-        {
+        let reserved = memory.reserved_bytes().saturating_sub(self.resident());
+        let free = plan.spare_bytes.saturating_sub(reserved);
+        if more > free {
             return false;
         }
         // One overdraft after the other would fill the process with replies that nobody reads.
@@ -430,9 +441,16 @@ impl Held {
             && bytes > SMALL_BYTES_MAX
             && (self.account == Account::Work || unread <= pool.size())
         {
-            let add = |count: usize| (count == 0 || is_overdue).then_some(count + 1);
+            let own = &memory.lines[self.account as usize].overdrafts;
+            let passes_requests = self.account == Account::Replies
+                && is_impatient
+                && more <= free / 2
+                && own.load(Ordering::SeqCst) == 0;
+            let add =
+                |count: usize| (count == 0 || passes_requests || is_overdue).then_some(count + 1);
             self.overdraws =
                 pool.overdrafts.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).is_ok();
+            own.fetch_add(self.overdraws.into(), Ordering::SeqCst);
         }
         let is_granted = self.overdraws
             || (is_impatient
@@ -494,6 +512,18 @@ mod tests {
         assert_eq!(second.grow(200 * MB).now_or_never(), Some(Ok(())));
         drop((overdraft, second));
         assert_eq!(memory.clients.overdrafts.load(Ordering::SeqCst), 0);
+    }
+
+    #[tokio::test]
+    async fn a_request_that_overdraws_the_pool_gets_the_room_for_its_replies() {
+        let memory = memory();
+        let _request = memory.reserve(Account::Requests, 650 * MB).await.unwrap();
+        let mut others = [MB, 100 * MB].map(|it| Box::pin(memory.reserve(Account::Requests, it)));
+        others.iter_mut().for_each(|other| assert!(other.now_or_never().is_none()));
+        for bytes in [MB, 100 * MB] {
+            let room = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Replies, bytes));
+            assert!(room.await.unwrap().is_ok());
+        }
     }
 
     #[tokio::test]
