@@ -3,6 +3,9 @@
 use compat_tests::cluster::Cluster;
 use compat_tests::random::{self, Random};
 use compat_tests::resp::{self, Value};
+use compat_tests::standalone::Standalone;
+
+use super::MB;
 
 /// Around the sizes at which replies take another way.
 const SIZES: [usize; 8] = [0, 9, 20_000, 40_000, 130_000, 300_000, 1_100_000, 2_500_000];
@@ -85,4 +88,17 @@ fn at_a_leader_and_its_followers() {
 #[test]
 fn across_shards() {
     expect_right_replies(&Cluster::start(3, 1, &["single-redis=yes"]));
+}
+
+#[test]
+fn they_do_not_wait_for_the_memory_of_their_own_large_request() {
+    // With the advised memory, clients have less than the copies of this request take.
+    let node = Standalone::start(&["maxmemory=200mb", "memory-limit=553mb"]);
+    let (mut client, argument) = (node.client(), "a".repeat(64 * MB));
+    for len in [MB, 10 * MB] {
+        client.call(&["SET", "k", &argument[..len]]);
+        let reply =
+            client.call(&["EVAL", "return redis.call('GET', KEYS[1])", "1", "k", &argument]);
+        assert_eq!(reply.text().len(), len);
+    }
 }
