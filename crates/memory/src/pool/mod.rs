@@ -3,7 +3,8 @@
 //! A reservation is granted by the first of these that applies:
 //! 1. The pool has room. Small reservations have some more, also if another account has filled it.
 //! 2. Nobody else overdraws the pool, and the process has the memory. So one request of any size goes on at a time,
-//!    and requests that grow step by step cannot wait for each other for ever.
+//!    and requests that grow step by step cannot wait for each other for ever. It leaves what another node's request
+//!    has just been refused, which cannot wait here and will be sent again.
 //! 3. It has waited for [`PATIENCE`], and the process has more memory than it was advised to.
 //! 4. It is for replies, has waited as long, only requests overdraw the pool, and the process has twice the memory. A
 //!    request keeps its memory until it has its replies, so those must not wait for requests.
@@ -36,6 +37,9 @@ const STUCK_MAX: Duration = PATIENCE.saturating_mul(3);
 const SHRINKING_MAX: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 15 });
 const SILENCE_MAX: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 60 });
 
+/// A request of another node that was refused is sent again within this time.
+const CLAIM_MAX: Duration = PATIENCE.saturating_mul(3);
+
 /// How often the first waiter measures the process again. Data that are deleted release nothing here.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -56,13 +60,17 @@ pub(crate) struct Pool {
     starved: AtomicUsize,
     /// The reservations that may exceed it.
     overdrafts: AtomicUsize,
+    /// How many of them have ended.
+    ended_overdrafts: AtomicUsize,
+    /// The last refusal of [`Memory::reserve_now`], and its time.
+    claim: parking_lot::Mutex<Option<(usize, Instant)>>,
     released: Notify,
 }
 
 impl Pool {
     pub(crate) fn new(size: usize) -> Pool {
-        let (waiters, starved, overdrafts, released) = Default::default();
-        Pool { size: size.into(), waiters, starved, overdrafts, released }
+        let (waiters, starved, overdrafts, ended_overdrafts, claim, released) = Default::default();
+        Pool { size: size.into(), waiters, starved, overdrafts, ended_overdrafts, claim, released }
     }
 
     #[inline]
@@ -80,6 +88,10 @@ impl Pool {
 
     pub(crate) fn is_starved(&self) -> bool {
         self.starved.load(Ordering::Relaxed) > 0
+    }
+
+    fn claimed_bytes(&self) -> usize {
+        self.claim.lock().filter(|(_, at)| at.elapsed() < CLAIM_MAX).map_or(0, |(bytes, _)| bytes)
     }
 
     fn note_release(&self) {
@@ -118,8 +130,10 @@ impl Drop for Counted<'_> {
     }
 }
 
-/// What a waiter has seen of all accounts together. Small requests that come and go are no progress for it.
+/// What a waiter has seen of all accounts together. Small requests that come and go are no progress for it, but the end
+/// of an overdraft is.
 struct Progress {
+    ended_overdrafts: usize,
     least_bytes: usize,
     most_bytes: usize,
     /// When they last left that range.
@@ -128,15 +142,18 @@ struct Progress {
 
 impl Progress {
     fn new() -> Progress {
-        Progress { least_bytes: usize::MAX, most_bytes: 0, at: Instant::now() }
+        Progress { ended_overdrafts: 0, least_bytes: usize::MAX, most_bytes: 0, at: Instant::now() }
     }
 
     /// Takes a sample, and returns for how long there has been none.
-    fn silence(&mut self, bytes: usize) -> Duration {
-        if !(self.least_bytes..=self.most_bytes).contains(&bytes) {
+    fn silence(&mut self, bytes: usize, pool: &Pool) -> Duration {
+        let ended_overdrafts = pool.ended_overdrafts.load(Ordering::Relaxed);
+        if !(self.least_bytes..=self.most_bytes).contains(&bytes)
+            || ended_overdrafts != self.ended_overdrafts
+        {
             let (least_bytes, most_bytes) =
                 (self.least_bytes.min(bytes), self.most_bytes.max(bytes));
-            *self = Progress { least_bytes, most_bytes, at: Instant::now() };
+            *self = Progress { ended_overdrafts, least_bytes, most_bytes, at: Instant::now() };
         }
         self.at.elapsed()
     }
@@ -178,15 +195,19 @@ impl Memory {
         })
     }
 
-    /// Reserves memory for what cannot wait, however full its pool is. It alone gets what others count twice, or those
+    /// Reserves memory for what cannot wait, however full its pool is. Only it and work get what others count twice, or those
     /// who can wait would leave it nothing.
     pub fn reserve_now(self: &Arc<Memory>, account: Account, bytes: usize) -> Result<Held, NoRoom> {
         let mut held = Held::none(self, account);
-        let unallocated =
-            self.reserved_bytes().saturating_sub(self.resident_bytes.load(Ordering::Relaxed));
-        let fits = || bytes <= self.plan().spare_bytes.saturating_sub(unallocated);
-        if bytes > SMALL_BYTES_MAX && !fits() {
-            return Err(held.refusal(bytes, Instant::now()));
+        if bytes > SMALL_BYTES_MAX {
+            let (plan, claim) = (self.plan(), &self.pool(account).claim);
+            if bytes > plan.spare_bytes.saturating_sub(self.unallocated_bytes()) {
+                if bytes <= self.obtainable(&plan, 0) {
+                    *claim.lock() = Some((bytes, Instant::now()));
+                }
+                return Err(held.refusal(bytes, Instant::now()));
+            }
+            claim.lock().take_if(|(claimed, _)| *claimed <= bytes);
         }
         held.resize(bytes);
         Ok(held)
@@ -217,6 +238,11 @@ impl Memory {
     /// What the process is expected to free within seconds, beside that.
     pub fn transient_bytes(&self) -> usize {
         self.transient(&self.plan())
+    }
+
+    /// The part of all reservations that no measurement has seen.
+    fn unallocated_bytes(&self) -> usize {
+        self.reserved_bytes().saturating_sub(self.resident_bytes.load(Ordering::Relaxed))
     }
 
     fn transient(&self, plan: &Plan) -> usize {
@@ -296,6 +322,7 @@ impl Held {
             if bytes <= SMALL_BYTES_MAX && std::mem::take(&mut self.overdraws) {
                 memory.lines[self.account as usize].overdrafts.fetch_sub(1, Ordering::SeqCst);
                 pool.overdrafts.fetch_sub(1, Ordering::SeqCst);
+                pool.ended_overdrafts.fetch_add(1, Ordering::Relaxed);
             }
             pool.note_release();
         } else if memory.all_held_bytes() > memory.measure_at_bytes.load(Ordering::Relaxed) {
@@ -334,7 +361,7 @@ impl Held {
             let released = pool.released.notified();
             let (plan, is_impatient) = (memory.plan(), since.elapsed() >= PATIENCE);
             let is_overdue =
-                progress.silence(memory.all_held_bytes()) >= self.silence_max(bytes, &plan);
+                progress.silence(memory.all_held_bytes(), pool) >= self.silence_max(bytes, &plan);
             if self.take_room(bytes) || self.take_beyond(bytes, &plan, is_impatient, is_overdue) {
                 return Ok(());
             }
@@ -430,7 +457,10 @@ impl Held {
     ) -> bool {
         let (memory, more) = (&self.memory, bytes - self.bytes);
         let (pool, used) = (memory.pool(self.account), memory.pool_bytes(self.account));
-        let reserved = memory.reserved_bytes().saturating_sub(self.resident());
+        let reserved = match self.account {
+            Account::Work => memory.unallocated_bytes(),
+            _ => memory.reserved_bytes().saturating_sub(self.resident()),
+        };
         let free = plan.spare_bytes.saturating_sub(reserved);
         if more > free {
             return false;
@@ -444,10 +474,14 @@ impl Held {
             let own = &memory.lines[self.account as usize].overdrafts;
             let passes_requests = self.account == Account::Replies
                 && is_impatient
+                && memory.lines[Account::Requests as usize].overdrafts.load(Ordering::SeqCst) > 0
                 && more <= free / 2
                 && own.load(Ordering::SeqCst) == 0;
-            let add =
-                |count: usize| (count == 0 || passes_requests || is_overdue).then_some(count + 1);
+            // One that has much already must go on, or the claim would wait for it.
+            let leaves_claim = self.bytes > SMALL_BYTES_MAX || more + pool.claimed_bytes() <= free;
+            let add = |count: usize| {
+                ((count == 0 && leaves_claim) || passes_requests || is_overdue).then_some(count + 1)
+            };
             self.overdraws =
                 pool.overdrafts.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).is_ok();
             own.fetch_add(self.overdraws.into(), Ordering::SeqCst);
@@ -470,195 +504,4 @@ impl Drop for Held {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::pin::pin;
-
-    use futures::{FutureExt, poll};
-
-    use super::*;
-    use crate::system::System;
-
-    const MB: usize = 1 << 20;
-
-    /// Its clients have 480 MB.
-    fn memory() -> Arc<Memory> {
-        let memory = Arc::<Memory>::default();
-        memory.set_limit(1024 * MB);
-        memory
-    }
-
-    fn at_once(memory: &Arc<Memory>, mb: usize) -> Held {
-        memory.reserve(Account::Replies, mb * MB).now_or_never().unwrap().unwrap()
-    }
-
-    #[tokio::test]
-    async fn one_request_at_a_time_exceeds_the_pool_and_small_ones_pass() {
-        let memory = memory();
-        let (within, beyond) = (at_once(&memory, 450), at_once(&memory, 100));
-        let mut third = pin!(memory.reserve(Account::Replies, 100 * MB));
-        assert!(poll!(&mut third).is_pending());
-        drop((at_once(&memory, 1), beyond));
-        let third = third.await.unwrap();
-        assert_eq!(memory.held_bytes(Account::Replies), 550 * MB);
-        drop((within, third));
-        assert_eq!((memory.all_held_bytes(), memory.reserved_bytes(), memory.waiters()), (0, 0, 0));
-    }
-
-    #[tokio::test]
-    async fn a_waiter_is_not_refused_for_a_long_overdraft_while_the_process_has_the_memory() {
-        let memory = memory();
-        let overdraft = at_once(&memory, 500);
-        let mut second = memory.reserve(Account::Requests, 100 * MB).await.unwrap();
-        assert_eq!(second.grow(200 * MB).now_or_never(), Some(Ok(())));
-        drop((overdraft, second));
-        assert_eq!(memory.clients.overdrafts.load(Ordering::SeqCst), 0);
-    }
-
-    #[tokio::test]
-    async fn a_request_that_overdraws_the_pool_gets_the_room_for_its_replies() {
-        let memory = memory();
-        let _request = memory.reserve(Account::Requests, 650 * MB).await.unwrap();
-        let mut others = [MB, 100 * MB].map(|it| Box::pin(memory.reserve(Account::Requests, it)));
-        others.iter_mut().for_each(|other| assert!(other.now_or_never().is_none()));
-        for bytes in [MB, 100 * MB] {
-            let room = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Replies, bytes));
-            assert!(room.await.unwrap().is_ok());
-        }
-    }
-
-    #[tokio::test]
-    async fn requests_that_grow_do_not_wait_for_each_other_for_ever() {
-        let memory = memory();
-        let grow = |_| async {
-            let mut held = memory.nothing(Account::Requests);
-            for mb in (20..=400).step_by(20) {
-                held.grow(mb * MB).await?;
-                tokio::task::yield_now().await;
-            }
-            Ok::<(), NoRoom>(())
-        };
-        assert_eq!(futures::future::join_all((0..10).map(grow)).await, [Ok(()); 10]);
-    }
-
-    #[tokio::test]
-    async fn of_two_requests_that_need_each_others_memory_one_is_refused_soon() {
-        let memory = memory();
-        let grow = |mut held: Held| async move { held.grow(800 * MB).await };
-        let both = futures::future::join_all([450, 450].map(|mb| grow(at_once(&memory, mb))));
-        assert_eq!(timeout(SILENCE_MAX / 2, both).await.unwrap(), [Ok(()), Err(NoRoom)]);
-    }
-
-    #[tokio::test]
-    async fn work_does_not_wait_long_for_the_room_of_replies_that_are_queued_behind_it() {
-        let memory = memory();
-        let _queued = at_once(&memory, 300);
-        let work = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Work, 700 * MB));
-        assert!(work.await.unwrap().is_err());
-    }
-
-    #[tokio::test]
-    async fn work_does_not_wait_long_for_what_another_waiter_has() {
-        let memory = memory();
-        let mut request = memory.reserve(Account::Requests, 200 * MB).await.unwrap();
-        let _queued = at_once(&memory, 400);
-        let mut growing = pin!(request.grow(300 * MB));
-        assert!(poll!(&mut growing).is_pending());
-        let work = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Work, 400 * MB));
-        assert!(work.await.unwrap().is_err());
-    }
-
-    #[tokio::test]
-    async fn a_process_that_is_larger_than_its_data_gets_time_to_shrink() {
-        let root = tempfile::tempdir().unwrap();
-        let folder = root.path().join("proc/self");
-        let set_size = |mb: usize| {
-            std::fs::write(folder.join("status"), format!("VmRSS: {} kB", mb << 10)).unwrap()
-        };
-        std::fs::create_dir_all(&folder).unwrap();
-        set_size(800);
-        let memory = Arc::new(Memory::of_system(System::below(root.path().into()), || {}));
-        memory.set_limit(1024 * MB);
-        let began = Instant::now();
-        assert!(memory.reserve(Account::Replies, 300 * MB).await.is_err());
-        assert!(began.elapsed() >= SHRINKING_MAX);
-        let mut waiter = pin!(memory.reserve(Account::Replies, 300 * MB));
-        assert!(poll!(&mut waiter).is_pending());
-        set_size(400);
-        memory.measure();
-        assert!(waiter.await.is_ok());
-    }
-
-    #[test]
-    fn what_cannot_wait_gets_the_memory_that_others_count_twice() {
-        let memory = memory();
-        let (mut queued, _input) =
-            (at_once(&memory, 720), memory.charge(Account::Replies, 240 * MB));
-        memory.measure();
-        assert!(memory.reserve_now(Account::Requests, 60 * MB).is_err());
-        queued.set_resident(240 * MB);
-        assert!(memory.reserve_now(Account::Requests, 240 * MB).is_ok());
-        assert!(memory.reserve_now(Account::Requests, 241 * MB).is_err());
-        drop(queued);
-        assert_eq!(memory.resident_bytes.load(Ordering::Relaxed), 0);
-    }
-
-    #[test]
-    fn a_guess_shrinks_to_what_is_free_but_exceeds_the_last_one() {
-        let memory = memory();
-        let affordable = |had: usize| memory.affordable_bytes(had * MB, 4 * had * MB) / MB;
-        assert_eq!(affordable(64), 256);
-        let _queued = at_once(&memory, 760);
-        assert_eq!([16, 64, 150].map(affordable), [64, 150, 225]);
-    }
-
-    #[tokio::test]
-    async fn small_requests_do_not_keep_a_waiter_waiting_for_ever() {
-        let memory = memory();
-        let _unread = memory.charge(Account::Replies, 600 * MB);
-        let mut waiting = pin!(memory.reserve(Account::Replies, 100 * MB));
-        for _ in 0..16 {
-            match timeout(SILENCE_MAX / 8, &mut waiting).await {
-                Ok(result) => return assert!(result.is_err()),
-                Err(_) => drop(memory.charge(Account::Requests, MB)),
-            }
-        }
-        panic!("it still waits");
-    }
-
-    #[tokio::test]
-    async fn a_request_cannot_pass_the_limit_in_small_steps() {
-        let memory = memory();
-        let mut held = memory.nothing(Account::Requests);
-        while held.bytes() < 2048 * MB && held.grow(held.bytes() + MB).await.is_ok() {}
-        assert_eq!(held.bytes(), 960 * MB);
-    }
-
-    #[tokio::test]
-    async fn what_can_never_fit_is_refused() {
-        let memory = memory();
-        let mut other = memory.charge(Account::Work, 1000);
-        let releases = async {
-            for bytes in (0..1000).rev() {
-                other.resize(bytes);
-                tokio::time::sleep(RECHECK_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            refused = memory.reserve(Account::Work, 1000 * MB) => assert!(refused.is_err()),
-            () = releases => panic!("it has waited for as long as others release memory"),
-        }
-    }
-
-    #[tokio::test]
-    async fn a_waiter_is_refused_only_if_nobody_reads() {
-        let memory = memory();
-        let mut unread = memory.charge(Account::Replies, 600 * MB);
-        let mut waiting = pin!(memory.reserve(Account::Replies, 100 * MB));
-        for mb in (590..600).rev() {
-            assert!(timeout(SILENCE_MAX / 8, &mut waiting).await.is_err());
-            unread.resize(mb * MB);
-        }
-        assert!(memory.is_starved());
-        assert!(waiting.await.is_err());
-    }
-}
+mod tests;

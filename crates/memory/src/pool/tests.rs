@@ -1,0 +1,202 @@
+//! Who gets memory, who waits, and who is refused.
+
+use std::pin::pin;
+
+use futures::{FutureExt, poll};
+
+use super::*;
+use crate::system::System;
+
+const MB: usize = 1 << 20;
+
+/// Its clients have 480 MB.
+fn memory() -> Arc<Memory> {
+    let memory = Arc::<Memory>::default();
+    memory.set_limit(1024 * MB);
+    memory
+}
+
+fn at_once(memory: &Arc<Memory>, mb: usize) -> Held {
+    memory.reserve(Account::Replies, mb * MB).now_or_never().unwrap().unwrap()
+}
+
+#[tokio::test]
+async fn one_request_at_a_time_exceeds_the_pool_and_small_ones_pass() {
+    let memory = memory();
+    let (within, beyond) = (at_once(&memory, 450), at_once(&memory, 100));
+    let mut third = pin!(memory.reserve(Account::Replies, 100 * MB));
+    assert!(poll!(&mut third).is_pending());
+    drop((at_once(&memory, 1), beyond));
+    let third = third.await.unwrap();
+    assert_eq!(memory.held_bytes(Account::Replies), 550 * MB);
+    drop((within, third));
+    assert_eq!((memory.all_held_bytes(), memory.reserved_bytes(), memory.waiters()), (0, 0, 0));
+}
+
+#[tokio::test]
+async fn a_waiter_is_not_refused_for_a_long_overdraft_while_the_process_has_the_memory() {
+    let memory = memory();
+    let overdraft = at_once(&memory, 500);
+    let mut second = memory.reserve(Account::Requests, 100 * MB).await.unwrap();
+    assert_eq!(second.grow(200 * MB).now_or_never(), Some(Ok(())));
+    drop((overdraft, second));
+    assert_eq!(memory.clients.overdrafts.load(Ordering::SeqCst), 0);
+}
+
+#[tokio::test]
+async fn a_request_that_overdraws_the_pool_gets_the_room_for_its_replies() {
+    let memory = memory();
+    let _request = memory.reserve(Account::Requests, 650 * MB).await.unwrap();
+    let mut others = [MB, 100 * MB].map(|it| Box::pin(memory.reserve(Account::Requests, it)));
+    others.iter_mut().for_each(|other| assert!(other.now_or_never().is_none()));
+    for bytes in [MB, 100 * MB] {
+        let room = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Replies, bytes));
+        assert!(room.await.unwrap().is_ok());
+    }
+}
+
+#[tokio::test]
+async fn requests_that_grow_do_not_wait_for_each_other_for_ever() {
+    let memory = memory();
+    let grow = |_| async {
+        let mut held = memory.nothing(Account::Requests);
+        for mb in (20..=400).step_by(20) {
+            held.grow(mb * MB).await?;
+            tokio::task::yield_now().await;
+        }
+        Ok::<(), NoRoom>(())
+    };
+    assert_eq!(futures::future::join_all((0..10).map(grow)).await, [Ok(()); 10]);
+}
+
+#[tokio::test]
+async fn of_two_requests_that_need_each_others_memory_one_is_refused_soon() {
+    let memory = memory();
+    let grow = |mut held: Held| async move { held.grow(800 * MB).await };
+    let both = futures::future::join_all([450, 450].map(|mb| grow(at_once(&memory, mb))));
+    assert_eq!(timeout(SILENCE_MAX / 2, both).await.unwrap(), [Ok(()), Err(NoRoom)]);
+}
+
+#[tokio::test]
+async fn work_does_not_wait_long_for_the_room_of_replies_that_are_queued_behind_it() {
+    let memory = memory();
+    let _queued = at_once(&memory, 300);
+    let work = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Work, 700 * MB));
+    assert!(work.await.unwrap().is_err());
+}
+
+#[tokio::test]
+async fn work_does_not_wait_long_for_what_another_waiter_has() {
+    let memory = memory();
+    let mut request = memory.reserve(Account::Requests, 200 * MB).await.unwrap();
+    let _queued = at_once(&memory, 400);
+    let mut growing = pin!(request.grow(300 * MB));
+    assert!(poll!(&mut growing).is_pending());
+    let work = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Work, 400 * MB));
+    assert!(work.await.unwrap().is_err());
+}
+
+#[tokio::test]
+async fn a_process_that_is_larger_than_its_data_gets_time_to_shrink() {
+    let root = tempfile::tempdir().unwrap();
+    let folder = root.path().join("proc/self");
+    let set_size = |mb: usize| {
+        std::fs::write(folder.join("status"), format!("VmRSS: {} kB", mb << 10)).unwrap()
+    };
+    std::fs::create_dir_all(&folder).unwrap();
+    set_size(800);
+    let memory = Arc::new(Memory::of_system(System::below(root.path().into()), || {}));
+    memory.set_limit(1024 * MB);
+    let began = Instant::now();
+    assert!(memory.reserve(Account::Replies, 300 * MB).await.is_err());
+    assert!(began.elapsed() >= SHRINKING_MAX);
+    let mut waiter = pin!(memory.reserve(Account::Replies, 300 * MB));
+    assert!(poll!(&mut waiter).is_pending());
+    set_size(400);
+    memory.measure();
+    assert!(waiter.await.is_ok());
+}
+
+#[tokio::test]
+async fn the_next_overdraft_leaves_room_for_what_was_refused() {
+    let memory = memory();
+    let overdraft = at_once(&memory, 700);
+    assert!(memory.reserve_now(Account::Requests, 400 * MB).is_err());
+    drop(overdraft);
+    assert!(memory.reserve(Account::Replies, 700 * MB).now_or_never().is_none());
+    drop(memory.reserve_now(Account::Requests, 400 * MB).unwrap());
+    at_once(&memory, 700);
+}
+
+#[test]
+fn what_cannot_wait_gets_the_memory_that_others_count_twice() {
+    let memory = memory();
+    let (mut queued, _input) = (at_once(&memory, 720), memory.charge(Account::Replies, 240 * MB));
+    memory.measure();
+    assert!(memory.reserve_now(Account::Requests, 60 * MB).is_err());
+    queued.set_resident(240 * MB);
+    assert!(memory.reserve_now(Account::Requests, 240 * MB).is_ok());
+    assert!(memory.reserve_now(Account::Requests, 241 * MB).is_err());
+    drop(queued);
+    assert_eq!(memory.resident_bytes.load(Ordering::Relaxed), 0);
+}
+
+#[test]
+fn a_guess_shrinks_to_what_is_free_but_exceeds_the_last_one() {
+    let memory = memory();
+    let affordable = |had: usize| memory.affordable_bytes(had * MB, 4 * had * MB) / MB;
+    assert_eq!(affordable(64), 256);
+    let _queued = at_once(&memory, 760);
+    assert_eq!([16, 64, 150].map(affordable), [64, 150, 225]);
+}
+
+#[tokio::test]
+async fn small_requests_do_not_keep_a_waiter_waiting_for_ever() {
+    let memory = memory();
+    let _unread = memory.charge(Account::Replies, 600 * MB);
+    let mut waiting = pin!(memory.reserve(Account::Replies, 100 * MB));
+    for _ in 0..16 {
+        match timeout(SILENCE_MAX / 8, &mut waiting).await {
+            Ok(result) => return assert!(result.is_err()),
+            Err(_) => drop(memory.charge(Account::Requests, MB)),
+        }
+    }
+    panic!("it still waits");
+}
+
+#[tokio::test]
+async fn a_request_cannot_pass_the_limit_in_small_steps() {
+    let memory = memory();
+    let mut held = memory.nothing(Account::Requests);
+    while held.bytes() < 2048 * MB && held.grow(held.bytes() + MB).await.is_ok() {}
+    assert_eq!(held.bytes(), 960 * MB);
+}
+
+#[tokio::test]
+async fn what_can_never_fit_is_refused() {
+    let memory = memory();
+    let mut other = memory.charge(Account::Work, 1000);
+    let releases = async {
+        for bytes in (0..1000).rev() {
+            other.resize(bytes);
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        refused = memory.reserve(Account::Work, 1000 * MB) => assert!(refused.is_err()),
+        () = releases => panic!("it has waited for as long as others release memory"),
+    }
+}
+
+#[tokio::test]
+async fn a_waiter_is_refused_only_if_nobody_reads() {
+    let memory = memory();
+    let mut unread = memory.charge(Account::Replies, 600 * MB);
+    let mut waiting = pin!(memory.reserve(Account::Replies, 100 * MB));
+    for mb in (590..600).rev() {
+        assert!(timeout(SILENCE_MAX / 8, &mut waiting).await.is_err());
+        unread.resize(mb * MB);
+    }
+    assert!(memory.is_starved());
+    assert!(waiting.await.is_err());
+}
