@@ -10,12 +10,14 @@ use compat_tests::random::{self, Random};
 /// The time for mixes, unless cases are named.
 const MINUTES: u64 = 30;
 
-/// In these, requests that grow and searches each need what the other has reserved. They run before the random mixes.
-const TIGHT_MIXES: [&str; 4] = [
+/// In these, one large request needs the memory that another has reserved. They run before the random mixes.
+const TIGHT_MIXES: [&str; 6] = [
     "large-multis+last-pages+flood",
     "large-multis+cursors+large-searches",
     "many-keys+cursors+last-pages",
     "long-lists+flood+cursors",
+    "many-keys+slow-readers+multi-searches",
+    "cursors+large-multis+long-lists",
 ];
 
 /// How long a small command may wait beside one case, on an idle host.

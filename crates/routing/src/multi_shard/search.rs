@@ -33,6 +33,9 @@ const CROWDED_DELAY_MIN: Duration = Duration::from_secs(1);
 const CROWDED_DELAY_MAX: Duration = Duration::from_secs(8);
 const CROWDED_BYTES_MIN: usize = 4 * SMALL_BYTES_MAX;
 
+/// A refusal that has taken this long is due to other clients too, who may be at another machine.
+const CROWDED_WAIT_MIN: Duration = Duration::from_secs(10);
+
 /// The key whose shard keeps the cursors.
 const CURSORS_KEY: &[u8] = b"";
 
@@ -92,6 +95,7 @@ impl Searching {
     async fn read_in_turn(&mut self, args: Args<'_>) -> search::Result<Reply<'static>> {
         let mut waiting = None;
         loop {
+            let began = Instant::now();
             let answer = self.read(args).await;
             match &answer {
                 Err(Error::TooLarge) => {}
@@ -100,11 +104,12 @@ impl Searching {
             }
             let router = self.client.router.clone();
             (self.client, self.bytes) = (ShardClient::new(&router, self.searcher.db, None), 0);
-            let of_others = router.shard.memory().all_held_bytes();
+            let is_crowded = router.shard.memory().all_held_bytes() >= CROWDED_BYTES_MIN
+                || began.elapsed() >= CROWDED_WAIT_MIN;
             let (since, delays) = waiting.get_or_insert_with(|| {
                 (Instant::now(), Box::new(Backoff::new(CROWDED_DELAY_MIN, CROWDED_DELAY_MAX)))
             });
-            if of_others < CROWDED_BYTES_MIN || since.elapsed() >= CROWDED_MAX {
+            if !is_crowded || since.elapsed() >= CROWDED_MAX {
                 return answer;
             }
             sleep(delays.next_delay()).await;
