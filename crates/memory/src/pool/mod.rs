@@ -8,7 +8,8 @@
 //! 3. It has waited for [`PATIENCE`], and the process has more memory than it was advised to.
 //! 4. It is for replies, has waited as long, only requests overdraw the pool, and the process has twice the memory. A
 //!    request keeps its memory until it has its replies, so those must not wait for requests.
-//! 5. The accounts have stood still for [`SILENCE_MAX`], and the process has the memory. It then overdraws the pool too.
+//! 5. The accounts have stood still for [`SILENCE_MAX`], and the process has the memory. It then overdraws the pool
+//! too.
 //!
 //! It is refused if it could never fit, if only others that wait have the memory it needs, or if that silence ends
 //! without the memory. If the process is just larger than usual, it gets [`SHRINKING_MAX`] to shrink.
@@ -195,8 +196,8 @@ impl Memory {
         })
     }
 
-    /// Reserves memory for what cannot wait, however full its pool is. Only it and work get what others count twice, or those
-    /// who can wait would leave it nothing.
+    /// Reserves memory for what cannot wait, however full its pool is. Only it and work get what others count twice, or
+    /// those who can wait would leave it nothing.
     pub fn reserve_now(self: &Arc<Memory>, account: Account, bytes: usize) -> Result<Held, NoRoom> {
         let mut held = Held::none(self, account);
         if bytes > SMALL_BYTES_MAX {
