@@ -12,8 +12,8 @@
 //! | equal parts of long replies, which are stored once | `chunks` |
 //! | threads for work that takes long | `lanes` |
 //!
-//! Invariant: whoever holds [`Account::Work`] waits for no other account, and for no client. So two processes that
-//! serve each other's clients cannot wait for each other.
+//! Invariant: whoever holds [`Account::Work`] waits for no other account, and for no client. Two processes can still
+//! need the memory that each other's clients have reserved. A time limit then ends one of those requests.
 //!
 //! Leaves out: what is refused, and which client is closed.
 

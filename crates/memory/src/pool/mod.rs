@@ -3,13 +3,13 @@
 //! A reservation is granted by the first of these that applies:
 //! 1. The pool has room. Small reservations have some more, also if another account has filled it.
 //! 2. Nobody else overdraws the pool, and the process has the memory. So one request of any size goes on at a time,
-//!    and requests that grow step by step cannot wait for each other for ever. It leaves what another node's request
-//!    has just been refused, which cannot wait here and will be sent again.
+//!    and requests that grow step by step cannot wait for each other for ever. It leaves room for a request of
+//!    another node that was just refused: such a request cannot wait here, and is sent again.
 //! 3. It has waited for [`PATIENCE`], and the process has more memory than it was advised to.
 //! 4. It is for replies, has waited as long, only requests overdraw the pool, and the process has twice the memory. A
 //!    request keeps its memory until it has its replies, so those must not wait for requests.
 //! 5. The accounts have stood still for [`SILENCE_MAX`], and the process has the memory. It then overdraws the pool
-//! too.
+//!    beside the other.
 //!
 //! It is refused if it could never fit, if only others that wait have the memory it needs, or if that silence ends
 //! without the memory. If the process is just larger than usual, it gets [`SHRINKING_MAX`] to shrink.
