@@ -70,7 +70,7 @@ impl CursorRequest {
         self.new.iter().flat_map(|(rows, _)| rows).map(Row::bytes).sum()
     }
 
-    /// Frees those, once it is encoded.
+    /// Frees the rows of a new cursor, which the encoded request has.
     pub fn drop_rows(&mut self) {
         self.new = None;
     }
