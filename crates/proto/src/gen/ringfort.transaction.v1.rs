@@ -165,6 +165,9 @@ pub struct Await {
     /// No client waits any more.
     #[prost(bool, tag = "4")]
     pub is_last: bool,
+    /// Asks for an answer with `is_short` as soon as other clients are woken before them. Since 0.5.0.
+    #[prost(bool, tag = "5")]
+    pub reports_shortage: bool,
 }
 /// Asks whether watched keys have changed in this shard: DONE if none has, CONFLICT if one has or may have. Since 0.4.0.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -264,6 +267,9 @@ pub struct Answer {
     /// With TOO_LARGE: about the `replies_bytes_max` that the step needs; 0: not known. Since 0.5.0.
     #[prost(uint64, tag = "20")]
     pub wanted_bytes: u64,
+    /// For Await, with PENDING: elements come, but too few for the sender's clients. Since 0.5.0.
+    #[prost(bool, tag = "21")]
+    pub is_short: bool,
 }
 /// What an entry has before its commands. In a checkpoint: the prepared batches and the outcomes, without home's effects.
 #[derive(Clone, PartialEq, ::prost::Message)]

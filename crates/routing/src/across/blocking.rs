@@ -235,8 +235,9 @@ impl<S: ReplySink> Pop<'_, S> {
     /// Waits in the line of each key of a command, which may be empty.
     async fn stand_in_lines(&self, args: &mut [Vec<u8>], deadline: Option<Instant>) -> Waited {
         let (lines, ticket) = (&self.router.batches.lines, &self.blocking.ticket);
-        let join =
-            |index, probe| lines.join(probe, self.since_ms, 1).map(move |woken| (index, woken));
+        let join = |index, probe| {
+            lines.join(probe, self.since_ms, 1, false).map(move |woken| (index, woken))
+        };
         let all = encoded_probes(self.db, args);
         let count = all.len();
         let mut waits: FuturesUnordered<_> =
@@ -261,7 +262,7 @@ impl<S: ReplySink> Pop<'_, S> {
                         }
                         waits.push(join(index, probe));
                     }
-                    None => return Waited::Woken(None),
+                    Some(Woken::Short) | None => return Waited::Woken(None),
                 },
             }
         }

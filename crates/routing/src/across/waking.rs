@@ -52,7 +52,7 @@ async fn serve(router: &Router, probe: Bytes) {
         turn_at = None;
         match awaited {
             Ok(Awaited::Clients(clients)) => {
-                turn_at = (!is_here).then_some(shard);
+                turn_at = (!is_here && clients > 0).then_some(shard);
                 let asked = if is_here { lines.clients(&probe) } else { demand.clients };
                 // It only closes.
                 let _ = timeout(TURN_MAX, lines.wake(&probe, clients, asked).recv()).await;
@@ -76,11 +76,13 @@ async fn ask(
     demand: Option<Demand>,
 ) -> Result<Awaited, Status> {
     let (since_ms, clients) = demand.map_or((0, 0), |demand| (demand.since_ms, demand.clients));
-    let asked = Await { command: probe.clone(), since_ms, clients, is_last: demand.is_none() };
+    let (is_last, reports_shortage) = (demand.is_none(), demand.is_some_and(|it| !it.is_short));
+    let asked = Await { command: probe.clone(), since_ms, clients, is_last, reports_shortage };
     let sender = BatchId { boot: router.batches.boot, number: 0 };
     let answer = router.send_step(shard, step(sender, Action::Await(asked)), Vec::new()).await;
     match answer.status() {
         Status::Done => Ok(Awaited::Clients(answer.woken.max(1))),
+        Status::Pending if answer.is_short => Ok(Awaited::Clients(0)),
         Status::Pending if !answer.replies.is_empty() => Ok(Awaited::Later(answer.replies)),
         status => Err(status),
     }
@@ -88,7 +90,7 @@ async fn ask(
 
 /// The step Await of the process `boot`.
 pub(super) async fn answer(router: &Router, boot: u64, asked: Await) -> Answer {
-    let (lines, Await { command: probe, since_ms, clients, is_last }) =
+    let (lines, Await { command: probe, since_ms, clients, is_last, reports_shortage }) =
         (&router.batches.lines, asked);
     let refusal = if is_last {
         Some(Status::Done)
@@ -98,7 +100,9 @@ pub(super) async fn answer(router: &Router, boot: u64, asked: Await) -> Answer {
         (router.owner(slot_of(&probe)) != router.shard.id()).then_some(Status::Moved)
     };
     // Before its turn ends, or the line would go on without it.
-    let standing = refusal.is_none().then(|| lines.join(probe.clone(), since_ms, clients.max(1)));
+    let standing = refusal
+        .is_none()
+        .then(|| lines.join(probe.clone(), since_ms, clients.max(1), reports_shortage));
     lines.set_turn(&probe, boot, None);
     let Some(standing) = standing else { return answer_with(refusal.unwrap_or_default()) };
     match timeout(WAIT_MAX, standing).await {
@@ -107,6 +111,7 @@ pub(super) async fn answer(router: &Router, boot: u64, asked: Await) -> Answer {
             Answer { woken, ..answer_with(Status::Done) }
         }
         Ok(Some(Woken::Later(replies))) => Answer { replies, ..answer_with(Status::Pending) },
+        Ok(Some(Woken::Short)) => Answer { is_short: true, ..answer_with(Status::Pending) },
         Ok(None) => answer_with(Status::Unavailable),
         Err(_) => answer_with(Status::Pending),
     }

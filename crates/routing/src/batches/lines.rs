@@ -3,7 +3,7 @@
 //! At the key's leader, other nodes stand in the line too, each for its own line and in the place of its first client.
 //! So an element wakes a client of the node that has waited longest. Bounded by the keys of blocked clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
 use bytes::Bytes;
@@ -30,6 +30,9 @@ struct Line {
     askers: BTreeMap<Place, Asker>,
     clients: u32,
     supply: Supply,
+    /// The places of the other nodes that have yet to learn that elements are short. Until then, a busy worker of
+    /// theirs can take one element after the other from the first in this line.
+    uninformed: BTreeSet<Place>,
     /// The turns of other nodes, by their processes.
     turns: BTreeMap<u64, Turn>,
 }
@@ -65,6 +68,8 @@ pub(crate) enum Woken {
     Turn(u32, Turn),
     /// This probe has to replace the asker's.
     Later(Bytes),
+    /// Elements have come, but too few for the asker. Only a node that has asked for it is told.
+    Short,
 }
 
 /// Who stands in a line.
@@ -75,6 +80,8 @@ pub(crate) struct Demand {
     pub(crate) clients: u32,
     /// The number of the last asker of any line.
     pub(crate) last_number: u64,
+    /// Whether the line knows that elements are short.
+    pub(crate) is_short: bool,
 }
 
 /// A place in a line, until it is dropped.
@@ -84,6 +91,7 @@ impl Drop for Standing<'_> {
     fn drop(&mut self) {
         if let Some(line) = self.0.state.lock().by_probe.get_mut(&self.1) {
             line.clients -= line.askers.remove(&self.2).map_or(0, |asker| asker.clients);
+            line.uninformed.remove(&self.2);
         }
     }
 }
@@ -96,6 +104,7 @@ impl Lines {
         probe: Bytes,
         since_ms: u64,
         clients: u32,
+        reports_shortage: bool,
     ) -> impl Future<Output = Option<Woken>> {
         let ((woken, answer), state) = (oneshot::channel(), &mut *self.state.lock());
         state.last_number += 1;
@@ -111,6 +120,7 @@ impl Lines {
             line.supply = Supply::Short;
         }
         line.askers.insert(place, Asker { clients, woken });
+        line.uninformed.extend(reports_shortage.then_some(place));
         let standing = Standing(self, probe, place);
         async move {
             let _standing = standing;
@@ -157,7 +167,12 @@ impl Lines {
             by_probe.remove(probe);
             return None;
         };
-        Some(Demand { since_ms: first.since_ms, clients: line.clients, last_number: *last_number })
+        Some(Demand {
+            since_ms: first.since_ms,
+            clients: line.clients,
+            last_number: *last_number,
+            is_short: line.supply == Supply::Short,
+        })
     }
 
     /// Wakes the first so many clients, of the `asked` for whom elements were counted. The result closes when they have
@@ -169,16 +184,23 @@ impl Lines {
         asked: u32,
     ) -> mpsc::Receiver<Infallible> {
         let ((turn, ended), mut state) = (mpsc::channel(1), self.state.lock());
-        if let Some(line) = state.by_probe.get_mut(probe) {
-            line.supply = if clients < asked { Supply::Short } else { Supply::Plenty };
-        }
+        let Some(line) = state.by_probe.get_mut(probe) else { return ended };
+        line.supply = if clients < asked { Supply::Short } else { Supply::Plenty };
         while clients > 0
-            && let Some(line) = state.by_probe.get_mut(probe)
             && let Some((_, asker)) = line.askers.pop_first()
         {
             line.clients -= asker.clients;
             let share = asker.clients.min(clients);
             clients -= asker.woken.send(Woken::Turn(share, turn.clone())).map_or(0, |()| share);
+        }
+        while line.supply == Supply::Short
+            && let Some(place) = line.uninformed.pop_first()
+        {
+            if let Some(asker) = line.askers.remove(&place) {
+                line.clients -= asker.clients;
+                // An error means that it is about to leave.
+                let _ = asker.woken.send(Woken::Short);
+            }
         }
         ended
     }
@@ -211,7 +233,8 @@ mod tests {
     #[test]
     fn elements_wake_as_many_clients_as_there_are_and_those_that_have_waited_longest() {
         let (lines, probe) = (Lines::default(), Bytes::from("probe"));
-        let join = |(since_ms, clients)| Box::pin(lines.join(probe.clone(), since_ms, clients));
+        let join =
+            |(since_ms, clients)| Box::pin(lines.join(probe.clone(), since_ms, clients, false));
         let [mut late, mut node, mut first, gone] = [(30, 1), (20, 5), (10, 1), (5, 1)].map(join);
         drop(gone);
         assert_eq!(lines.demand(&probe, false).map(|it| (it.since_ms, it.clients)), Some((10, 7)));
@@ -227,9 +250,25 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_gets_no_turn_learns_of_the_shortage_if_it_has_asked() {
+        let (lines, probe) = (Lines::default(), Bytes::from("probe"));
+        let join = |(since_ms, asks)| Box::pin(lines.join(probe.clone(), since_ms, 1, asks));
+        let [mut first, mut uninformed, mut informed] =
+            [(1, true), (2, true), (3, false)].map(join);
+        lines.wake(&probe, 1, 3);
+        assert!(matches!((&mut first).now_or_never(), Some(Some(Woken::Turn(1, _)))));
+        assert!(matches!((&mut uninformed).now_or_never(), Some(Some(Woken::Short))));
+        assert!((&mut informed).now_or_never().is_none());
+        assert_eq!(
+            lines.demand(&probe, false).map(|it| (it.clients, it.is_short)),
+            Some((1, true))
+        );
+    }
+
+    #[test]
     fn a_line_holds_newcomers_back_only_while_elements_are_short() {
         let (lines, probes) = (Lines::default(), ["full", "slow"].map(Bytes::from));
-        let join = |since_ms| probes.clone().map(|probe| lines.join(probe, since_ms, 1));
+        let join = |since_ms| probes.clone().map(|probe| lines.join(probe, since_ms, 1, false));
         let _waiting = [1, 2, 3, 4].map(join);
         assert!(!lines.are_short(&probes));
         lines.wake(&probes[1], 1, 4);
