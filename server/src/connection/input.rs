@@ -97,6 +97,15 @@ impl Connection {
         if self.is_skipping { self.skip_input() } else { Ok(true) }
     }
 
+    /// Says that the segment's requests are executed now, which allocates all their copies but the last. Otherwise
+    /// those would count twice, and this process might refuse the request's own parts for its other shards.
+    #[inline]
+    pub(super) fn note_execution(&mut self) {
+        if let Some(held) = &mut self.held {
+            held.set_resident((COPIES - 1) * self.dispatch.segment.request.bytes());
+        }
+    }
+
     /// Gives up the transaction that is being queued, and a large request that is arriving.
     #[cold]
     fn refuse_input(&mut self) {
@@ -124,7 +133,9 @@ impl Connection {
     /// Releases the memory of the requests that are answered.
     pub(super) fn release_input(&mut self) {
         let (needed, is_counted) = (self.needed_bytes(), self.has_input_to_count());
+        let resident = self.input.len() + self.queued_bytes();
         let Some(held) = &mut self.held else { return };
+        held.set_resident(resident);
         match is_counted {
             true if needed + CHUNK_BYTES < held.bytes() => {
                 held.resize(needed);

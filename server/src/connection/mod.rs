@@ -565,6 +565,7 @@ impl Connection {
             return Ok(());
         }
         self.confirm().await?;
+        self.note_execution();
         let dispatch = &mut self.dispatch;
         let mut segment = std::mem::take(&mut dispatch.segment);
         segment.request.may_divide = true;

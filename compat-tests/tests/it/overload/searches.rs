@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use compat_tests::client::Client;
+use compat_tests::cluster::Cluster;
 use compat_tests::random::Random;
 use compat_tests::resp::{self, Value};
 use compat_tests::standalone::Standalone;
-use compat_tests::wait;
+use compat_tests::{http, wait};
+
+use super::MB;
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -67,6 +70,49 @@ fn an_index_that_does_not_fit_says_so_and_is_built_when_there_is_room() {
     let found =
         wait::until("the index", LIMIT, || Some(client.call(&search)).filter(|it| !it.is_error()));
     assert_eq!(found.items()[0].integer(), 5_000);
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn a_search_releases_its_memory_while_another_node_has_none_for_it() {
+    const DOCUMENTS: usize = 40;
+    let mut cluster = Cluster::start(2, 1, &["single-redis=yes", "forward-timeout-ms=600000"]);
+    // The shard of the empty key keeps the cursors.
+    cluster.client(0).call(&["SET", "", "1"]);
+    let has_key = |node: &usize| cluster.status(*node, "keys") == Some(1);
+    let keeper = (0..2).find(has_key).expect("a node has the key");
+    let (asked, tag) = (1 - keeper, cluster.tags().swap_remove(1 - keeper));
+    let restart_with = |cluster: &mut Cluster, limit| {
+        cluster.stop_node(keeper);
+        cluster.configure(keeper, "memory-limit", limit);
+        cluster.start_node(keeper);
+        cluster.wait_until_ready();
+    };
+    restart_with(&mut cluster, "120mb");
+    let port = cluster.ports()[asked];
+    let (mut client, body) = (Client::connect_within(port, LIMIT).unwrap(), "x".repeat(MB));
+    client.call(&words("FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC"));
+    for n in 0..DOCUMENTS {
+        client.call(&["HSET", &format!("d:{{{tag}}}{n}"), "n", "1", "body", &body]);
+    }
+    let mut request = Vec::new();
+    resp::request(&words("FT.AGGREGATE i * LOAD 1 @body WITHCURSOR COUNT 1"), &mut request);
+    client.send(&request).unwrap();
+
+    let held_bytes = || {
+        let (page, name) = (
+            http::get(port, "/metrics").unwrap(),
+            "ringfort_memory_held_bytes{account=\"replies\"",
+        );
+        let line = page.lines().find(|line| line.starts_with(name)).expect("the account");
+        line.rsplit(' ').next().unwrap().parse::<f64>().unwrap() as usize
+    };
+    wait::until_true("it to hold its rows", LIMIT, || held_bytes() > 2 * DOCUMENTS * MB);
+    wait::until_true("it to give way", LIMIT, || held_bytes() < DOCUMENTS * MB);
+    restart_with(&mut cluster, "1gb");
+    let cursor = client.reply().unwrap().items()[1].integer();
+    let rest = client.call(&words(&format!("FT.CURSOR READ i {cursor} COUNT {DOCUMENTS}")));
+    assert_eq!(rest.items()[0].items()[1..].len(), DOCUMENTS - 1);
 }
 
 /// Fills the index `i`, and returns a query for the word `wanted` that takes long.

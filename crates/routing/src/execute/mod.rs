@@ -40,6 +40,10 @@ const LEADER_SEARCH_MAX: Duration = Duration::from_millis(600);
 /// this limit, waiting for the move does not count against the deadline.
 pub(crate) const MOVING_MAX: Duration = Duration::from_secs(4);
 
+/// A request that gives way waits so long for its leader's memory. Whoever holds that may be waiting for the sender's,
+/// and has to outlast it.
+pub(crate) const GIVE_WAY_AFTER: Duration = Duration::from_secs(10);
+
 /// Renewals of one EXEC's watch. Each follows another change of leader or another broken stream.
 const RENEWALS_MAX: usize = 8;
 
@@ -160,7 +164,7 @@ impl Router {
         deadline: &mut Instant,
     ) -> Box<Segment> {
         let mut begun = Instant::now();
-        let moving_until = begun + self.timeout(MOVING_MAX);
+        let (first_begun, moving_until) = (begun, begun + self.timeout(MOVING_MAX));
         loop {
             match self.ending(&segment) {
                 Some(ending) => segment.end_wait(ending, &self.metrics.errors),
@@ -211,7 +215,9 @@ impl Router {
                 // It was blocked at a leader until now, so the search for a new one begins here.
                 *deadline = now + self.forward_timeout();
             }
-            if now >= *deadline && outcome == Outcome::NoMemory {
+            if outcome == Outcome::NoMemory
+                && (now >= *deadline || (segment.gives_way && now - first_begun >= GIVE_WAY_AFTER))
+            {
                 self.shard.refuse_for_memory(&mut segment);
                 return segment;
             }

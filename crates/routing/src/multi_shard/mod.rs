@@ -116,10 +116,7 @@ pub fn scan(
 
 /// Runs a read whose last argument is its only key at that key's shard.
 pub async fn read_key(router: &Arc<Router>, db: u8, args: Args<'_>) -> Reply<'static> {
-    let (client, slot) = (ShardClient::new(router, db, None), args.last().map(|key| slot_of(key)));
-    let args_for = |_, _: &[u16]| args.iter().map(|arg| arg.to_vec()).collect();
-    let answer = client.execute_on_owners(slot, args_for).await.pop();
-    answer.map_or(Reply::Null, |(_, answer)| reply(answer))
+    ShardClient::new(router, db, None).read_key(args).await
 }
 
 /// Runs parts of one command on shards.
@@ -134,13 +131,22 @@ struct ShardClient {
     room: SharedRoom,
     /// The size of the replies to its parts.
     bytes: AtomicUsize,
+    /// [`Segment::gives_way`] for its parts.
+    gives_way: bool,
 }
 
 impl ShardClient {
     fn new(router: &Arc<Router>, db: u8, script_user: Option<ScriptUser>) -> ShardClient {
         let room = SharedRoom::new(router.shard.memory(), router.topology().shards().len());
-        let (unknown, bytes) = Default::default();
-        ShardClient { router: router.clone(), db, script_user, unknown, room, bytes }
+        let (unknown, bytes, gives_way) = Default::default();
+        ShardClient { router: router.clone(), db, script_user, unknown, room, bytes, gives_way }
+    }
+
+    /// See [`read_key`].
+    async fn read_key(&self, args: Args<'_>) -> Reply<'static> {
+        let slot = args.last().map(|key| slot_of(key));
+        let answer = self.execute_on_owners(slot, |_, _| args.to_vec()).await.pop();
+        answer.map_or(Reply::Null, |(_, answer)| reply(answer))
     }
 
     fn into_gathered(self, reply: Reply<'static>) -> Gathered {
@@ -160,6 +166,7 @@ impl ShardClient {
     /// the slots.
     async fn execute_on(&self, shard: u32, args: Args<'_>) -> Option<Value> {
         let mut segment = Box::<Segment>::default();
+        segment.gives_way = self.gives_way;
         let request = &mut segment.request;
         request.protocol = Protocol::Resp3;
         let command = keyspace::lookup(args).expect("dispatch or this module chose the command");
@@ -198,10 +205,10 @@ impl ShardClient {
 
     /// Runs a command on the owners of `slots`, which ascend, until every slot was answered for
     /// once. `args_for` returns the arguments for a shard and its slots.
-    async fn execute_on_owners(
+    async fn execute_on_owners<A: AsRef<[u8]>>(
         &self,
         slots: impl IntoIterator<Item = u16>,
-        args_for: impl Fn(u32, &[u16]) -> Vec<Vec<u8>>,
+        args_for: impl Fn(u32, &[u16]) -> Vec<A>,
     ) -> Vec<(u32, Value)> {
         let mut left: Vec<u16> = slots.into_iter().collect();
         let (mut answers, mut is_first) = (Vec::new(), true);
@@ -228,7 +235,7 @@ impl ShardClient {
             let asked = by_owner.into_iter().map(|((shard, _), slots)| {
                 let args = args_for(shard, &slots);
                 async move {
-                    let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+                    let args: Vec<&[u8]> = args.iter().map(A::as_ref).collect();
                     (shard, slots, self.execute_on(shard, &args).await)
                 }
             });

@@ -15,8 +15,8 @@ const FIRST_BYTES: usize = 1 << 20;
 /// A part is held as it has arrived, decoded, and in the chunks for its client.
 const COPIES: usize = 3;
 
-/// A request is held encoded, as an argument, in its segment, and as a message or decoded.
-const REQUEST_COPIES: usize = 4;
+/// A request is held encoded, in its segment, and as a message or decoded. Only the last copy comes and goes.
+const REQUEST_COPIES: usize = 3;
 
 /// Parts of this size take a millisecond to decode or to join.
 pub(super) const QUICK_BYTES_MAX: usize = 128 << 10;
@@ -64,7 +64,11 @@ impl SharedRoom {
     pub(super) async fn for_request(&self, bytes: usize) -> Result<(), NoRoom> {
         let (held, _) = &mut *self.reserved.lock().await;
         held.set_resident(bytes);
-        held.grow(bytes.saturating_mul(REQUEST_COPIES)).await
+        let needed = bytes.saturating_mul(REQUEST_COPIES);
+        held.grow(needed).await?;
+        held.resize(needed);
+        held.set_resident(needed - bytes);
+        Ok(())
     }
 
     /// Runs work on parts of so many bytes, on another thread unless they are few.

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use super::room::QUICK_BYTES_MAX;
 use super::{Gathered, ShardClient, encode_slots_argument, reply};
+use crate::execute::GIVE_WAY_AFTER;
 use crate::router::Router;
 
 /// Rounds that may be repeated because slots or definitions have changed, and the delay before each.
@@ -32,9 +33,6 @@ const CROWDED_MAX: Duration = Duration::from_secs(60);
 const CROWDED_DELAY_MIN: Duration = Duration::from_secs(1);
 const CROWDED_DELAY_MAX: Duration = Duration::from_secs(8);
 const CROWDED_BYTES_MIN: usize = 4 * SMALL_BYTES_MAX;
-
-/// A refusal that has taken this long is due to other clients too, who may be at another machine.
-const CROWDED_WAIT_MIN: Duration = Duration::from_secs(10);
 
 /// The key whose shard keeps the cursors.
 const CURSORS_KEY: &[u8] = b"";
@@ -96,6 +94,7 @@ impl Searching {
         let mut waiting = None;
         loop {
             let began = Instant::now();
+            self.client.gives_way = true;
             let answer = self.read(args).await;
             match &answer {
                 Err(Error::TooLarge) => {}
@@ -104,8 +103,9 @@ impl Searching {
             }
             let router = self.client.router.clone();
             (self.client, self.bytes) = (ShardClient::new(&router, self.searcher.db, None), 0);
+            // A refusal that has taken long is due to other clients too, who may be at another machine.
             let is_crowded = router.shard.memory().all_held_bytes() >= CROWDED_BYTES_MIN
-                || began.elapsed() >= CROWDED_WAIT_MIN;
+                || began.elapsed() >= GIVE_WAY_AFTER;
             let (since, delays) = waiting.get_or_insert_with(|| {
                 (Instant::now(), Box::new(Backoff::new(CROWDED_DELAY_MIN, CROWDED_DELAY_MAX)))
             });
@@ -161,7 +161,7 @@ impl Searching {
             match self.join((request, args), &round, answers).await {
                 Ok(Ok(Joined::Reply(reply))) => return Ok(reply),
                 Ok(Ok(Joined::Cursor(mut later))) => {
-                    let bytes = copying(self.bytes, || later.request.rows_bytes());
+                    let bytes = copying(self.bytes, || later.request.rows_bytes()).max(self.bytes);
                     self.client.room.for_request(bytes).await.map_err(|_| Error::TooLarge)?;
                     // Clients keep it in a signed integer, or in a double.
                     later.request.id = random_u64() >> 11 | 1;
@@ -295,9 +295,9 @@ impl Searching {
         request.user = self.searcher.user.as_ref().map(|it| it.user.name[..].into());
         let encoded = copying(self.bytes, || request.encode());
         copying(self.bytes, || request.drop_rows());
-        match super::read_key(&self.client.router, 0, &[b"ringfort.cursor", &encoded, CURSORS_KEY])
-            .await
-        {
+        let ShardClient { router, gives_way, .. } = &self.client;
+        let client = ShardClient { gives_way: *gives_way, ..ShardClient::new(router, 0, None) };
+        match client.read_key(&[b"ringfort.cursor", &encoded, CURSORS_KEY]).await {
             Reply::Bulk(page) => Ok(page.into_owned()),
             Reply::Error(text) => Err(Error::of_text(&text)),
             _ => Err(Error::Interrupted),

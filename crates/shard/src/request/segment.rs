@@ -20,6 +20,8 @@ pub struct Segment {
     pub return_to: Option<SegmentReceiver>,
     /// The room that the recent requests of its connection have needed, which is reserved ahead.
     pub usual_room: usize,
+    /// Its sender can release its memory and begin again, so it does not wait long for the leader's.
+    pub gives_way: bool,
     /// When it was first held back because its slots are moving. A batch that checks it again does not extend that.
     pub(crate) held_since: Option<Instant>,
     /// Keeps transactions across shards away from its keys, after it has waited for one.
