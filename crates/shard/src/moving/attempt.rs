@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use cluster::migration::{End, MoveId, SlotSet, Standing, Step};
 use futures::future::{BoxFuture, OptionFuture};
+use raft::ProposeError;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
@@ -83,7 +85,31 @@ pub(super) async fn commit(
     step: &Step,
 ) -> Result<(), MoveError> {
     let payload = local.payload(step.encode().into());
-    let proposed = timeout(local.group.timeout(COMMIT_TIMEOUT), local.group.propose(payload)).await;
+    in_time(local, name, local.group.propose(payload)).await
+}
+
+/// Commits `Freeze`. The hold lasts until its outcome is known, also if the attempt ends before: the entry stays in the
+/// log, and no write to the slots may follow it.
+pub(super) async fn freeze<Hold: Send + 'static>(
+    local: &MigrationShard,
+    id: MoveId,
+    hold: Hold,
+) -> Result<Hold, MoveError> {
+    let payload = local.payload(Step::Freeze { id }.encode().into());
+    let proposal = async {
+        let (applied, (sender, outcome)) = (local.group.submit(payload).await?, oneshot::channel());
+        base::spawn(async move { drop(sender.send(applied.await.map(|()| hold))) });
+        outcome.await.unwrap_or(Err(ProposeError::Stopped))
+    };
+    in_time(local, "Freeze", proposal).await
+}
+
+async fn in_time<T>(
+    local: &MigrationShard,
+    name: &'static str,
+    proposal: impl Future<Output = Result<T, ProposeError>>,
+) -> Result<T, MoveError> {
+    let proposed = timeout(local.group.timeout(COMMIT_TIMEOUT), proposal).await;
     let error = |why: &dyn std::fmt::Display| MoveError::Own(name, why.to_string());
     proposed.map_err(|_| error(&"no quorum in time"))?.map_err(|why| error(&why))
 }
@@ -285,7 +311,7 @@ impl Copying<'_> {
                 Throttled::Hold(held) => held,
                 Throttled::Go(_) => TimedHold::start(host, &what.slots).await?,
             };
-            commit(local, "Freeze", &Step::Freeze { id: what.id }).await?;
+            let held = freeze(local, what.id, held).await?;
             // The target's messages about these keys must not overtake this shard's.
             crate::client_events::delivered(&*local.notifier).await;
             Ok(held)

@@ -6,10 +6,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cluster::migration::SlotSet;
+use cluster::migration::{MoveId, SlotSet, Step};
+use futures::FutureExt;
+use keyspace::slot::slot_of;
+use tokio::sync::mpsc;
 
 use self::world::{World, eventually, slots};
+use super::attempt::{commit, freeze};
 use super::progress::Stage;
+use crate::slots::{SlotState, Slots};
 
 /// Hash tags in as many slots, of which the first [`MOVED`] move.
 const TAGS: usize = 24;
@@ -137,6 +142,24 @@ async fn nothing_is_lost_while_slots_move_and_leaders_change() {
     let acked = writers.check(&world).await;
     println!("{acked} writes were acknowledged");
     assert!(acked > 50, "only {acked} writes");
+}
+
+#[tokio::test]
+async fn writes_are_held_until_freeze_is_applied_although_its_attempt_has_ended() {
+    /// Reports the state in which its end finds the slot.
+    struct Hold(Arc<Slots>, mpsc::UnboundedSender<SlotState>);
+    impl Drop for Hold {
+        fn drop(&mut self) {
+            self.1.send(self.0.gate().state(slot_of(b"tag0"))).unwrap();
+        }
+    }
+    let world = World::start([3, 1]).await;
+    let (local, id) =
+        (&world.leader(0).await.local, MoveId { migration: 1, number: 0, attempt: 1 });
+    commit(local, "Export", &Step::Export { id, slots: slots(&tags()[..1]), to: 1 }).await.unwrap();
+    let (sender, mut states) = mpsc::unbounded_channel();
+    assert!(freeze(local, id, Hold(local.slots.clone(), sender)).now_or_never().is_none());
+    assert_eq!(states.recv().await, Some(SlotState::Frozen));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
