@@ -46,7 +46,7 @@ impl Connection {
     ) -> Result<Gathered, End> {
         let asked_at = Instant::now();
         let has_left = async {
-            self.stream.disconnected().await;
+            self.stream.disconnected(&self.dispatch.node, &self.dispatch.session).await;
             let may_read_on = asked_at.elapsed() <= HALF_CLOSE_MAX;
             sleep_until(asked_at + if may_read_on { Hangups::LONG_WAIT } else { PATIENCE }).await;
         };

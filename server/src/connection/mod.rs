@@ -240,7 +240,7 @@ impl Connection {
     async fn linger(&mut self) -> End {
         self.stream.close();
         self.client().end_output();
-        self.stream.disconnected().await;
+        self.stream.disconnected(&self.dispatch.node, &self.dispatch.session).await;
         End::Closed
     }
 

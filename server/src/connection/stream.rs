@@ -2,7 +2,8 @@
 //! else.
 //!
 //! Most clients send a whole pipeline before they read its first reply. If the server did not keep
-//! reading while it cannot write, both sides would wait for each other. So that input is buffered,
+//! reading while it cannot write, both sides would wait for each other. And a blocked client that has left would
+//! still take a job, since the end of its stream comes after its input. So that input is buffered,
 //! up to `client-query-buffer-limit`, and while the process has memory to spare.
 
 use std::collections::VecDeque;
@@ -24,9 +25,6 @@ use super::turns::Turns;
 use crate::clients::{Buffer, Mailbox};
 use crate::node::Node;
 use crate::session::Session;
-
-/// Limit of the input that is buffered while a command of the client waits.
-const BUFFERED_WHILE_BLOCKED_BYTES: usize = 64 * 1024;
 
 /// Buffer space for one read of such input.
 const READ_BYTES: usize = 16 * 1024;
@@ -186,25 +184,16 @@ impl ClientStream {
 
     /// Waits until the client can receive more. Buffers its input meanwhile.
     async fn writable(&mut self, node: &Node, session: &Session) -> Result<(), End> {
-        let (settings, memory) = (&node.config.settings, &node.host.memory);
-        let limit = settings.output_limit(OutputClass::Normal);
+        let limit = node.config.settings.output_limit(OutputClass::Normal);
         let write_timeout = match limit.soft_bytes == 0 || limit.soft_seconds == 0 {
             true => Duration::MAX,
             false => Duration::from_secs(limit.soft_seconds),
         };
-        // Buffers nothing for a client that has not logged in.
-        let is_logged_in = session.authenticated || node.acl.users().default.is_open();
-        let buffered_max = if is_logged_in { settings.query_buffer_bytes_max() } else { 0 };
         let ClientStream { socket, buffered, .. } = self;
         let mut writable = std::pin::pin!(timeout(write_timeout, socket.writable()));
         let mut has_ended = false;
         loop {
-            session.client.buffers.set(Buffer::Ahead, buffered.len);
-            node.note_client_buffers();
-            let may_read = !has_ended && (buffered.len as u64) < buffered_max;
-            // It has no reservation, since the client's own requests could then wait for it.
-            let has_memory =
-                buffered.len < READ_BYTES || memory.spare_bytes() > memory.last_plan().work_bytes;
+            let may_read = buffered.may_grow(node, session);
             tokio::select! {
                 biased;
                 writable = &mut writable => {
@@ -214,12 +203,12 @@ impl ClientStream {
                     });
                     return Ok(written_in_time??);
                 }
-                readable = socket.readable(), if may_read && has_memory => {
+                readable = socket.readable(), if !has_ended && may_read => {
                     readable?;
                     has_ended = buffered.read(socket)?;
                     coop::consume_budget().await;
                 }
-                () = sleep(CHECK_INTERVAL), if may_read && !has_memory => {}
+                () = sleep(CHECK_INTERVAL), if !has_ended && !may_read => {}
             }
         }
     }
@@ -268,16 +257,24 @@ impl ClientStream {
         }
     }
 
-    /// Resolves when the client has disconnected. The end of the stream comes after its input, so
-    /// the input is buffered, up to a limit.
-    pub async fn disconnected(&mut self) {
-        let ClientStream { socket, buffered, .. } = self;
-        while buffered.len < BUFFERED_WHILE_BLOCKED_BYTES {
-            if socket.readable().await.is_err() || buffered.read(socket).unwrap_or(true) {
+    /// Resolves when the client has disconnected. The end of the stream comes after its input, so that is buffered.
+    pub async fn disconnected(&mut self, node: &Node, session: &Session) {
+        let mut ahead = None;
+        loop {
+            if ahead.is_none() && self.buffered.len >= READ_BYTES {
+                ahead = Some(Ahead::of(node, session));
+            }
+            if ahead.is_some() && !self.buffered.may_grow(node, session) {
+                if Box::pin(timeout(CHECK_INTERVAL, self.closed())).await.is_ok() {
+                    return;
+                }
+            } else if self.socket.readable().await.is_err()
+                || self.buffered.read(&self.socket).unwrap_or(true)
+            {
                 return;
             }
+            coop::consume_budget().await;
         }
-        self.closed().await;
     }
 
     /// Closes the stream cleanly, as far as that works without waiting.
@@ -292,6 +289,23 @@ pub(super) fn stalled_since(node: &Node, session: &Session, now_ms: u64) -> u64 
     if session.authenticated || node.acl.users().default.is_open() { now_ms } else { 1 }
 }
 
+/// A client with input behind a command that waits. Until this is dropped, it may be closed if others need the memory.
+struct Ahead<'s>(&'s Session);
+
+impl<'s> Ahead<'s> {
+    fn of(node: &Node, session: &'s Session) -> Ahead<'s> {
+        session.client.buffers.set_stalled_since(stalled_since(node, session, base::unix_ms()));
+        Ahead(session)
+    }
+}
+
+impl Drop for Ahead<'_> {
+    fn drop(&mut self) {
+        self.0.client.buffers.set(Buffer::Ahead, 0);
+        self.0.client.buffers.set_stalled_since(0);
+    }
+}
+
 /// Input that has arrived, in pieces: a single buffer would be copied as it grows, and keep what was taken from it.
 #[derive(Default)]
 struct Buffered {
@@ -303,6 +317,17 @@ struct Buffered {
 impl Buffered {
     fn is_empty(&self) -> bool {
         self.len == 0
+    }
+
+    /// Reports its size, and returns whether more may be added now. Nothing is for a client that has not logged in.
+    fn may_grow(&self, node: &Node, session: &Session) -> bool {
+        session.client.buffers.set(Buffer::Ahead, self.len);
+        node.note_client_buffers();
+        let (settings, memory) = (&node.config.settings, &node.host.memory);
+        (session.authenticated || node.acl.users().default.is_open())
+            && (self.len as u64) < settings.query_buffer_bytes_max()
+            // It has no reservation, since the client's own requests could then wait for it.
+            && (self.len < READ_BYTES || memory.spare_bytes() > memory.last_plan().work_bytes)
     }
 
     /// Adds the input that has arrived. Returns whether the stream has ended.

@@ -95,3 +95,18 @@ fn a_client_may_send_a_long_pipeline_before_it_reads() {
     client.send(&pipeline).unwrap();
     (0..1_000).for_each(|_| assert!(client.reply().unwrap().text() == text));
 }
+
+#[test]
+fn a_blocked_client_that_has_left_takes_no_job_whatever_it_has_pipelined() {
+    let node = Standalone::start(&[]);
+    let (mut producer, mut worker, mut pipeline) = (node.client(), node.client(), Vec::new());
+    resp::request(&["BLPOP", "jobs", "0"], &mut pipeline);
+    resp::request(&["SET", "result", &"x".repeat(20 * MB)], &mut pipeline);
+    worker.send(&pipeline).expect("it is buffered");
+    drop(worker);
+    wait::until_true("the worker to be gone", LIMIT, || {
+        info(&mut producer, "connected_clients") == 1
+    });
+    producer.call(&["RPUSH", "jobs", "job"]);
+    assert_eq!(producer.call(&["LLEN", "jobs"]).integer(), 1);
+}

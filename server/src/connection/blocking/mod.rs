@@ -139,7 +139,7 @@ impl Connection {
             let has_ended = left_at.is_some();
             let watching = async {
                 match has_ended {
-                    false => stream.disconnected().await,
+                    false => stream.disconnected(node, session).await,
                     true => tokio::time::sleep(END_WAIT_RETRY).await,
                 }
             };
