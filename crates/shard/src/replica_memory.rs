@@ -17,6 +17,9 @@ const INDEX_EXCESS_BYTES_MIN: usize = 8 << 20;
 /// No index fails while its shard is smaller. The log may create it again after `maxmemory` was lowered.
 const UNLIMITED_BYTES_MAX: usize = 8 << 20;
 
+/// The replies that a replica keeps for other nodes may take this share of the spare memory, and what work may in any case.
+const KEPT_REPLIES_ONE_IN: usize = 2;
+
 /// See the module's documentation.
 pub(crate) struct ReplicaMemory {
     pub(crate) keyspace: Arc<Keyspace>,
@@ -39,7 +42,9 @@ impl Tenant for ReplicaMemory {
         self.keyspace.set_own_memory(plan.spare_bytes, plan.is_full());
         self.keyspace.set_share_of_memory(plan.growth_bytes, plan.replicas);
         self.keyspace.set_index_limit(self.index_limit(plan));
-        self.witness.set_reply_bytes_max(self.keyspace.draft_bytes_max());
+        let for_replies =
+            self.witness.bytes().saturating_add(plan.spare_bytes) / KEPT_REPLIES_ONE_IN;
+        self.witness.set_limits(self.keyspace.draft_bytes_max(), for_replies.max(plan.work_bytes));
         self.group.get().inspect(|group| group.report_memory(plan.reported_bytes()));
     }
 }

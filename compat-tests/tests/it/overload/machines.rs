@@ -120,3 +120,29 @@ fn a_full_machine_survives_dumps_and_its_restart() {
     let peak = testbed.machines.started(0).peak_bytes();
     assert!(peak < LIMIT_BYTES - LIMIT_BYTES / 16, "its start took {} MB", peak >> 20);
 }
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn a_machine_that_applies_its_log_again_keeps_only_the_replies_that_fit() {
+    const LIMIT_MB: usize = 512;
+    let mut testbed = Testbed::new(Machines::create(HOSTS, HOSTS), HOSTS);
+    testbed.form_with(1, &format!("--single-redis --set memory-limit={LIMIT_MB}mb"));
+    let (leader, value) = (testbed.leader_of(0), value(0));
+    testbed.machines.client(leader).call(&["SET", "k", &value]);
+    let mut readers = Vec::from_iter((0..80).map(|_| testbed.machines.client(leader)));
+    readers.iter_mut().for_each(|it| it.send(b"GETEX k PERSIST\r\n").expect("it is open"));
+    std::thread::scope(|scope| {
+        for reader in &mut readers {
+            scope.spawn(|| assert!(reader.reply().expect("a reply").text() == value));
+        }
+    });
+    let (follower, applied) = ((leader + 1) % HOSTS, "ringfort_raft_applied_index");
+    testbed.machines.kill(follower);
+    testbed.machines.start(follower);
+    let last = testbed.metric(leader, applied)[&0];
+    wait::until_true("the log to be applied", LIMIT, || {
+        testbed.metric(follower, applied).get(&0) >= Some(&last)
+    });
+    let kept: u64 = testbed.metric(follower, "ringfort_standby_replies_bytes").values().sum();
+    assert!((1..LIMIT_MB * MB / 2).contains(&(kept as usize)), "it keeps {} MB", kept >> 20);
+}

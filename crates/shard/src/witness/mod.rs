@@ -32,8 +32,14 @@ pub(crate) const OUTLINE_BYTES_MAX: usize = 16 * 1024;
 /// The sender releases longer replies when it has them. Shorter ones stay until their lane is used again.
 pub const UNRELEASED_BYTES_MAX: usize = 1024;
 
-/// Kept replies. The outcomes of further requests are unknown if their leader fails.
+/// Kept replies, however much memory there is. The outcomes of further requests are unknown if their leader fails.
 const BYTES_MAX: usize = 768 << 20;
+
+/// Beyond their limit, replies are dropped until this share of it is free, since that goes through all lanes.
+const FREED_ONE_IN: usize = 8;
+
+/// Those of so many periods ago are dropped first.
+const STALE_AGE_MIN: u16 = 2;
 
 /// A sender that has stopped releases nothing. So beyond this many bytes, long replies are kept for only so many
 /// periods, which is longer than any election.
@@ -62,6 +68,8 @@ struct Memory {
     bytes: usize,
     /// The process has no room for a longer reply.
     reply_bytes_max: Option<usize>,
+    /// Nor for more of them together.
+    bytes_max: Option<usize>,
     /// Nothing is known of the entries up to this one.
     unseen_index: u64,
     /// No earlier than that entry's term; `None`: nothing is unseen.
@@ -107,7 +115,7 @@ impl Witness {
         };
         let replies =
             response.filter(fits).map(|it| (Box::<[u8]>::from(it.out.joined()).into(), it.ends()));
-        memory.keep(subject, Executed::new(subject, replies), BYTES_MAX);
+        memory.keep(subject, Executed::new(subject, replies));
     }
 
     /// The same on the leader, which has executed the request itself. Its answer may be lost, and all followers may
@@ -118,9 +126,11 @@ impl Witness {
         self.note(Subject { id, lane }, Some(response), index);
     }
 
-    /// Keeps no longer replies from now on.
-    pub(crate) fn set_reply_bytes_max(&self, bytes: usize) {
-        self.0.lock().reply_bytes_max = Some(bytes);
+    /// Keeps no longer replies from now on, and no more in all.
+    pub(crate) fn set_limits(&self, reply_bytes_max: usize, bytes_max: usize) {
+        let mut memory = self.0.lock();
+        (memory.reply_bytes_max, memory.bytes_max) = (Some(reply_bytes_max), Some(bytes_max));
+        memory.stay_within_limit();
     }
 
     /// Drops the replies to requests after which their sender will not ask. They may not be applied here yet.
@@ -130,7 +140,7 @@ impl Witness {
             let Some(subject) = lane.map(|lane| Subject { id, lane }) else { continue };
             let last = memory.number_in_lane(subject);
             if last.map_or(memory.last.len() < LANES_MAX, |last| last <= id.number) {
-                memory.keep(subject, Executed::new(subject, None), BYTES_MAX);
+                memory.keep(subject, Executed::new(subject, None));
             }
         }
     }
@@ -217,17 +227,30 @@ impl Memory {
         self.last.get(&(id.boot, lane)).map(|last| last.number)
     }
 
-    /// Replaces the last request of a lane. Keeps its replies if they fit, at the cost of those of earlier periods.
-    fn keep(&mut self, subject: Subject, mut executed: Executed, bytes_max: usize) {
-        if self.bytes + executed.bytes() > bytes_max {
-            self.drop_long_replies(2);
-        }
-        if self.bytes + executed.bytes() > bytes_max {
-            executed.replies = None;
-        }
+    /// Replaces the last request of a lane.
+    fn keep(&mut self, subject: Subject, executed: Executed) {
         self.bytes += executed.bytes();
         let replaced = self.last.insert((subject.id.boot, subject.lane), executed);
         self.bytes -= replaced.map_or(0, |replaced| replaced.bytes());
+        self.stay_within_limit();
+    }
+
+    /// Drops stale replies, and then the longest, so that as many as possible stay. Nobody releases those of a log that
+    /// is applied again after a restart.
+    fn stay_within_limit(&mut self) {
+        let bytes_max = self.bytes_max.map_or(BYTES_MAX, |bytes| bytes.min(BYTES_MAX));
+        if self.bytes <= bytes_max {
+            return;
+        }
+        self.drop_long_replies(STALE_AGE_MIN);
+        let mut all: Vec<&mut Executed> = self.last.values_mut().collect();
+        all.sort_by_key(|last| last.bytes());
+        while self.bytes > bytes_max - bytes_max / FREED_ONE_IN
+            && let Some(longest) = all.pop()
+        {
+            self.bytes -= longest.bytes();
+            longest.replies = None;
+        }
     }
 
     fn end_period(&mut self) {
@@ -366,12 +389,20 @@ mod tests {
     }
 
     #[test]
+    fn the_longest_replies_give_way_when_the_process_needs_their_memory() {
+        let witness = Witness::default();
+        for (lane, bytes) in [(0, 2_000), (1, 90_000), (2, 50_000)] {
+            witness.note(subject(lane, 1), Some(&replies(bytes)), 11);
+        }
+        witness.set_limits(LONG, 100_000);
+        assert_eq!(findings(&witness), [Finding::Executed, Finding::Lost, Finding::Executed]);
+    }
+
+    #[test]
     fn what_is_forgotten_for_lack_of_room_is_lost_rather_than_not_executed() {
         let witness = Witness::default();
-        let keep = |lane| {
-            let replies = Some((vec![0; LONG].into(), Vec::new()));
-            witness.0.lock().keep(subject(lane, 1), Executed::new(subject(lane, 1), replies), LONG);
-        };
+        witness.set_limits(LONG, LONG + LONG / 2);
+        let keep = |lane| witness.note(subject(lane, 1), Some(&replies(LONG)), 11);
         (0..2).for_each(keep);
         assert_eq!(findings(&witness), [Finding::Executed, Finding::Lost, Finding::Never]);
         (0..2).for_each(|_| witness.0.lock().end_period());

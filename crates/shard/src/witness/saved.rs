@@ -9,7 +9,7 @@ use prost::Message;
 use proto::forward::KeptReplies;
 use raft::{UnitId, Unreadable};
 
-use super::{BYTES_MAX, Executed, LANES_MAX, Subject, Witness};
+use super::{Executed, LANES_MAX, Subject, Witness};
 
 /// After the unit of the ledger.
 pub(crate) const WITNESS_UNIT: UnitId = (1 << 24) + 2;
@@ -72,7 +72,7 @@ impl Witness {
         let last = memory.number_in_lane(subject);
         if last.map_or(memory.last.len() < LANES_MAX, |last| last < number) {
             let age = u16::try_from(age_minutes).unwrap_or(u16::MAX);
-            memory.keep(subject, Executed { number, replies, age }, BYTES_MAX);
+            memory.keep(subject, Executed { number, replies, age });
         }
     }
 }
