@@ -49,7 +49,7 @@ const fn holding(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 28] = [
+pub const CASES: [Case; 32] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -92,6 +92,10 @@ pub const CASES: [Case; 28] = [
         "a client reads and claims 200,000 entries",
         long_streams,
     ))),
+    case("renewals", "100 clients GETEX 20 MB", renewals),
+    case("renewing-pipelines", "4 slow readers pipeline 1,000 GETEXs of 1 MB", renewing_pipelines),
+    case("backlogs", "60 slow readers XREADGROUP 10 MB each", backlogs),
+    case("fan-out", "an entry of 10 MB wakes 100 readers of a stream", fan_out),
     case("flood", "50 clients SET 100 KB 200 times", flood),
     case("half-sent", "20 clients send half of a value of 50 MB", half_sent),
     case("last-pages", "12 clients search for the last 10 of 20,000 documents", last_pages),
@@ -260,6 +264,60 @@ fn long_streams(load: &Load) {
         client.call(&words(&format!("XAUTOCLAIM jobs workers b 0 0 COUNT {count} JUSTID")));
     assert_eq!(claimed.strings, 1 + count);
     client.call(&["DEL", "jobs"]);
+}
+
+fn renewals(load: &Load) {
+    load.clients(100, |client, _| {
+        client.send(&["GETEX", "large", "PERSIST"]);
+        client.expect_string(load.large());
+    });
+}
+
+fn renewing_pipelines(load: &Load) {
+    load.clients(4, |client, number| {
+        let renewal = words(&format!("GETEX value:{number} PERSIST"));
+        let count = client.send_all(std::iter::repeat_n(renewal, load.scaled(1000)));
+        load.dawdle();
+        (0..count).for_each(|_| client.expect_string(load.value(number)));
+    });
+}
+
+fn backlogs(load: &Load) {
+    let (mut producer, size) = (load.ports.connect(0), load.scaled(100_000));
+    let add =
+        |n| [words(&format!("XADD backlog {n}-0 job")), vec![load.bytes[n..][..size].to_vec()]];
+    producer.call_all((1..=160).map(|n| add(n).concat()));
+    load.clients(60, |client, number| {
+        // No two replies are equal.
+        client.call(&words(&format!("XGROUP CREATE backlog {number} {number}")));
+        let block = if number % 2 == 0 { " BLOCK 0" } else { "" };
+        client.send(&words(&format!(
+            "XREADGROUP GROUP {number} a COUNT 100{block} STREAMS backlog >"
+        )));
+        load.dawdle();
+        assert_eq!(client.success().bytes / size, 100);
+    });
+    producer.call(&["DEL", "backlog"]);
+}
+
+fn fan_out(load: &Load) {
+    let (mut producer, value) = (load.ports.connect(0), &load.bytes[..load.scaled(10 * MB)]);
+    producer.call_all((0..50).map(|n| words(&format!("XGROUP CREATE events {n} 0 MKSTREAM"))));
+    load.clients(101, |client, number| {
+        match number {
+            ..50 => client
+                .send(&words(&format!("XREADGROUP GROUP {number} a BLOCK 0 STREAMS events >"))),
+            50..100 => client.send(&words("XREAD BLOCK 0 STREAMS events 0")),
+            _ => {
+                load.dawdle();
+                return drop(
+                    client.call(&[words("XADD events 1-1 f"), vec![value.to_vec()]].concat()),
+                );
+            }
+        }
+        assert_eq!(client.success().bytes, "events1-1f".len() + value.len());
+    });
+    producer.call(&["DEL", "events"]);
 }
 
 fn flood(load: &Load) {

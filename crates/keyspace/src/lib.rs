@@ -30,6 +30,7 @@
 //! | commands sent twice | `once`; its replies are strings in a hidden database, and move with keys (decision 0023) |
 //! | commands that cost too much | `budget` refuses them (decision 0035); `long_work` recognizes long ones |
 //! | reads that need much memory or time | `room` ends them, so that their caller can find more (decision 0051) |
+//! | long replies of what goes through the log | `reply_size` measures them before |
 //! | setting the time back | `log_time` (decision 0034) |
 //! | keys of several shards | `across` splits commands, and joins their replies |
 //! | imports, PSYNC | `importing` runs each command once (decision 0026); `psync` says what repeats a write |
@@ -92,6 +93,7 @@ mod put_back;
 mod random_sample;
 mod rdb;
 mod replay;
+mod reply_size;
 mod room;
 mod saved_slot;
 mod scan;

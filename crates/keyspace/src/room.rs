@@ -49,9 +49,6 @@ const GROWTH_BYTES: usize = 64 << 20;
 /// A coordinator reserves this many times what a leader asks for to export a key.
 const EXPORT_COPIES: usize = 3;
 
-/// A smaller key counts with its size for [`Keyspace::reply_bytes`], instead of being read.
-const UNREAD_BYTES_MAX: usize = 512;
-
 /// What a read may use.
 #[derive(Clone, Debug)]
 pub struct Room {
@@ -373,28 +370,5 @@ impl Keyspace {
         let is_settled = self.run_reads(&mut view, calls, reply)?;
         // After SWAPDB or a snapshot, the keys were looked for in other places.
         if layout() == before { Ok(is_settled) } else { Err(Lack::Time(QUICK_BYTES)) }
-    }
-
-    /// About the size of a read's reply if it ran now, without more than a moment's work. No client notices.
-    pub fn reply_bytes(&self, call: &Call<'_>) -> usize {
-        let calls = std::slice::from_ref(call);
-        // With random numbers, it counts no lookups.
-        let mut view = View::new(self, Locks::take(self, calls), self.last_now_ms(), Some(1));
-        view.enter(call.db);
-        let mut bytes = 0;
-        // Malformed arguments name no keys, and the reply is an error.
-        let _ = call.command.spec.key_indexes(call.args, &mut |index| {
-            bytes += view.peek(call.args[index]).map_or(0, |found| found.packed().heap_bytes());
-        });
-        let crate::Run::Read(run) = call.command.run.attempt() else { return 0 };
-        if bytes <= UNREAD_BYTES_MAX && !call.command.spec.flags.has(Flags::KEYLESS_DATA) {
-            return bytes;
-        }
-        view.taken = Taken::without_sharing(&Room::QUICK);
-        let size = view.has_room_for(call).then(|| run(&view, call.args).size().bytes());
-        view.taken.lack().map_or(size.unwrap_or(0), |lack| match lack {
-            Lack::Time(_) => QUICK_BYTES,
-            Lack::Work(bytes) | Lack::Reply(bytes) => bytes,
-        })
     }
 }

@@ -1,4 +1,5 @@
-//! A leader's side of `large_writes`: lets a write wait for the window, or proposes its parts.
+//! A leader's side of `large_writes`: lets a write wait for the window, or proposes its parts. One with a long reply
+//! waits for its memory too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,30 +9,87 @@ use base::random::random_u64;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use keyspace::{ELEMENT_BYTES, lookup};
+use memory::{Account, NoRoom, SMALL_BYTES_MAX};
 use raft::{PAYLOAD_BYTES_MAX, ProposeError};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use crate::large_writes::{part, sizes};
+use crate::large_writes::{LONG_REPLY_BYTES_MIN, WriteWindow, part, sizes};
 use crate::long_commands::copying_in_turn;
-use crate::request::{Request, Segment, Staged};
+use crate::propose::MOVED_BYTES_MIN;
+use crate::request::{Outcome, Request, Segment, Staged};
 use crate::shard::Shard;
 
-/// Interval of the check whether the parts in flight can still be committed.
+/// A reply counts with this share in the window: it is neither stored nor sent to the followers.
+const REPLY_ONE_IN: usize = 4;
+
+/// Interval of the checks whether a client has left, and whether the parts in flight can still be committed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Interval of the check for parts that no write will use.
 const LEFTOVER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Shard {
-    /// Waits until a large write may join a batch. Returns its place in the window, unless its records are staged.
+    /// Waits until a large write, or one with a long reply, may join a batch. `false`: it has its outcome instead.
     pub(crate) async fn admit_large<F: Future<Output = bool>>(
         &self,
         has_left: impl Fn() -> F,
         segment: &mut Segment,
-    ) -> Option<OwnedSemaphorePermit> {
+    ) -> bool {
+        let (bytes, reply_bytes) = (segment.request.writes.bytes(), segment.reply_bytes);
+        // A follower holds an entry as it has arrived, and again in its data. It builds a reply, and encodes it.
+        let bytes_max = (self.keyspace.followers_spare_bytes() / 2).max(MOVED_BYTES_MIN);
+        if bytes > bytes_max || reply_bytes > bytes_max.max(SMALL_BYTES_MAX) {
+            segment.response.outcome = Outcome::NoMemory;
+            return false;
+        }
+        // Before the window, for which those who have memory wait.
+        if reply_bytes >= LONG_REPLY_BYTES_MIN && !self.reserve_for_reply(&has_left, segment).await
+        {
+            return false;
+        }
+        if !self.stage_records(&has_left, segment).await {
+            segment.place = Some(self.enter_window(bytes + reply_bytes / REPLY_ONE_IN).await);
+        }
+        // Only now, since the writes before it may have taken the memory.
+        let has_memory = self.has_memory_for_elements(&segment.request);
+        if !has_memory {
+            self.refuse_for_memory(segment);
+        }
+        has_memory
+    }
+
+    /// The reservation lasts until the reply is with its sender. So it also limits what the other replicas keep.
+    async fn reserve_for_reply<F: Future<Output = bool>>(
+        &self,
+        has_left: impl Fn() -> F,
+        segment: &mut Segment,
+    ) -> bool {
+        let left = async {
+            while !has_left().await {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            held = self.memory.reserve(Account::Work, segment.reply_bytes) => match held {
+                Ok(held) => segment.response.held = Some(held),
+                Err(NoRoom) => self.refuse_for_memory(segment),
+            },
+            () = left => segment.response.outcome = Outcome::NotLeader,
+        }
+        segment.response.held.is_some()
+    }
+
+    /// Returns whether the records of a write have gone into the log ahead of it.
+    async fn stage_records<F: Future<Output = bool>>(
+        &self,
+        has_left: impl Fn() -> F,
+        segment: &mut Segment,
+    ) -> bool {
         let bytes = segment.request.writes.bytes();
-        if (sizes().staged_min..PAYLOAD_BYTES_MAX).contains(&bytes) && self.has_stage() {
+        let is_staged = (sizes().staged_min..PAYLOAD_BYTES_MAX).contains(&bytes);
+        if is_staged && WriteWindow::concerns(&segment.request) && self.has_stage() {
             let _turn = self.large_writes.turn.clone().lock_owned().await;
             let (id, room) = (random_u64(), self.group.disk_room().entry_bytes_max);
             // Its batch refuses it otherwise.
@@ -39,15 +97,14 @@ impl Shard {
             let parts = self.propose_parts(id, segment.request.writes.raw());
             if may_run && self.while_followed(parts).await {
                 segment.staged = Some(Box::new(Staged { id, _turn }));
-                return None;
             }
         }
-        Some(self.enter_window(bytes).await)
+        segment.staged.is_some()
     }
 
     /// Whether the replicas can store the arguments of a request as elements, which take far more than short ones have
     /// in an entry.
-    pub(crate) fn has_memory_for_elements(&self, request: &Request) -> bool {
+    fn has_memory_for_elements(&self, request: &Request) -> bool {
         let count_max = self.keyspace.result_bytes_max() as usize / ELEMENT_BYTES;
         if request.writes.bytes() <= count_max {
             return true;

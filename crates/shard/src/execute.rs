@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use transaction::{IN_DOUBT_AFTER, Mode, Scope};
 
 use crate::across::{Flaw, each_key};
-use crate::large_writes::WriteWindow;
+use crate::large_writes::{LONG_REPLY_BYTES_MIN, WriteWindow};
 use crate::propose::MOVED_BYTES_MIN;
 use crate::reading::ReadResult;
 use crate::receipts::Expectation;
@@ -75,9 +75,6 @@ impl Shard {
             return segment;
         }
         if segment.request.has_writes() {
-            if segment.request.exceeds_room(&self.keyspace, &mut segment.response) {
-                return segment;
-            }
             return self.write(sink, segment).await;
         }
         if self.read_barrier().await.is_err() {
@@ -252,31 +249,26 @@ impl Shard {
     #[inline]
     async fn write_once(&self, sink: &impl ReplySink, mut segment: Box<Segment>) -> Box<Segment> {
         debug_assert!(!segment.response.outcome.may_have_run(), "a write is proposed once");
-        let mut _place = None;
-        if WriteWindow::concerns(&segment.request) {
-            if segment.request.writes.bytes() > self.follower_entry_bytes_max() {
-                segment.response.outcome = Outcome::NoMemory;
-                return segment;
-            }
-            _place = Box::pin(self.admit_large(|| sink.has_hung_up(), &mut segment)).await;
-            // Only now, since the writes before it may have taken the memory.
-            if !self.has_memory_for_elements(&segment.request) {
-                segment.staged = None;
-                self.refuse_for_memory(&mut segment);
-                return segment;
-            }
+        let Some(reply_bytes) = segment.request.measure(&self.keyspace, &mut segment.response)
+        else {
+            return segment;
+        };
+        segment.reply_bytes = reply_bytes;
+        let is_large =
+            WriteWindow::concerns(&segment.request) || reply_bytes >= LONG_REPLY_BYTES_MIN;
+        if is_large && !Box::pin(self.admit_large(|| sink.has_hung_up(), &mut segment)).await {
+            (segment.staged, segment.place, segment.response.held) = (None, None, None);
+            return segment;
         }
         let (return_to, finished) = sink.promise();
         segment.return_to = Some(return_to);
         sink.submit(self, segment);
         let mut segment = finished.await.unwrap_or_else(lost_segment);
-        segment.staged = None;
+        (segment.staged, segment.place) = (None, None);
+        if let Some(held) = &mut segment.response.held {
+            held.resize(held.bytes().min(segment.response.out.len()));
+        }
         segment
-    }
-
-    /// A follower holds an entry as it has arrived, and again in its data.
-    fn follower_entry_bytes_max(&self) -> usize {
-        (self.keyspace.followers_spare_bytes() / 2).max(MOVED_BYTES_MIN)
     }
 
     /// Runs reads after an entry that gives every replica the leader's time.
@@ -285,11 +277,14 @@ impl Shard {
         sink: &impl ReplySink,
         mut segment: Box<Segment>,
     ) -> Box<Segment> {
-        if segment.request.exceeds_room(&self.keyspace, &mut segment.response) {
+        // The added record must not count for the pieces of a pipeline.
+        if segment.request.measure(&self.keyspace, &mut segment.response).is_none() {
             return segment;
         }
+        let may_divide = std::mem::take(&mut segment.request.may_divide);
         segment.request.advance_time();
         let mut segment = self.write(sink, segment).await;
+        segment.request.may_divide = may_divide;
         if segment.response.outcome != Outcome::Done && !segment.request.is_empty() {
             segment.request.undo_advance_time();
             if matches!(segment.response.outcome, Outcome::Unknown(_)) {

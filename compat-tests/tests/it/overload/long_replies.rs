@@ -18,7 +18,7 @@ fn step(random: &mut Random, values: &mut [Vec<u8>], out: &mut Vec<u8>) -> Vec<V
     let (bulk, status) =
         (|value: &Vec<u8>| Value::Bulk(value.clone()), |text: &str| Value::Status(text.into()));
     let mut send = |args: &[&str]| resp::request(args, out);
-    match random.below(8) {
+    match random.below(9) {
         0 => {
             let value =
                 char::from(b'a' + random.below(26) as u8).to_string().repeat(*random.pick(&SIZES));
@@ -48,6 +48,10 @@ fn step(random: &mut Random, values: &mut [Vec<u8>], out: &mut Vec<u8>) -> Vec<V
         5 => {
             send(&["PING"]);
             vec![status("PONG")]
+        }
+        6 => {
+            send(&["GETEX", &key, "PERSIST"]);
+            vec![bulk(&values[one])]
         }
         _ => {
             send(&["GET", &key]);

@@ -87,6 +87,23 @@ pub struct Due {
     pub at_ms: fn(&View<'_>, Args<'_>) -> Option<u64>,
 }
 
+/// Says of a command that goes through the log that it returns data and leaves them stored. Any number of clients can
+/// ask for those at once, so the reply is measured before its entry exists.
+#[derive(Clone, Copy, Debug)]
+pub struct DataCopy {
+    /// Whether it does so with these arguments.
+    pub applies: fn(Args<'_>) -> bool,
+    /// About the size of the reply, found in a moment.
+    pub bytes: fn(&View<'_>, Args<'_>) -> usize,
+}
+
+impl DataCopy {
+    /// For a command that always does.
+    pub(crate) const fn of(bytes: fn(&View<'_>, Args<'_>) -> usize) -> DataCopy {
+        DataCopy { applies: |_| true, bytes }
+    }
+}
+
 impl Run {
     /// The handler to run now: the attempt of a blocking command, else the handler itself.
     pub fn attempt(self) -> Run {

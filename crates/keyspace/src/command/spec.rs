@@ -1,8 +1,8 @@
 //! The row of a command: everything about it but its handler. A new command needs no line outside of its row.
 
 use super::{
-    AccessRule, Arg, Args, ChannelArgs, Coverage, Due, Flags, KeyAccess, Keys, Level, Misses,
-    NeededLevel,
+    AccessRule, Arg, Args, ChannelArgs, Coverage, DataCopy, Due, Flags, KeyAccess, Keys, Level,
+    Misses, NeededLevel,
 };
 use crate::across::Spread;
 use crate::events::Events;
@@ -113,6 +113,8 @@ pub struct Spec {
     pub repeat: Repeat,
     /// For a command that may block: when it may find something although none of its keys has changed.
     pub due: Option<Due>,
+    /// For a write, or a command that may block: how much it returns of data that stay.
+    pub copy: Option<DataCopy>,
     /// Redis' tips for clients that send it to several nodes or compare its replies.
     pub tips: &'static [&'static str],
     /// Its ACL categories, if they do not follow from group and flags.
@@ -145,6 +147,7 @@ impl Spec {
         needs_level: None,
         repeat: Repeat::Values,
         due: None,
+        copy: None,
         tips: &[],
         categories: None,
         id: CommandId(0),
@@ -207,6 +210,12 @@ impl Spec {
     pub fn is_too_new(&self, args: Args<'_>, level: Level) -> bool {
         // Almost all clusters have the highest level. There, no command pays for its options.
         level < base::level::MAX && self.level(args) > level
+    }
+
+    /// Whether it has a [`DataCopy`] with these arguments.
+    #[inline]
+    pub fn copies_data(&self, args: Args<'_>) -> bool {
+        self.copy.is_some_and(|copy| self.accepts(args.len()) && (copy.applies)(args))
     }
 
     /// Whether its time depends on little more than the number of its arguments.

@@ -11,7 +11,8 @@ use super::shape::Shape;
 use crate::access::{Txn, View};
 use crate::argument::{Answer, into_reply};
 use crate::command::{
-    AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
+    AccessRule, Arg, ArgKind, Args, Command, DataCopy, Flags, Group, KeyAccess, Keys, Misses, Run,
+    Spec,
 };
 use crate::events::{Class, Destination, Events};
 use crate::value::StringValue;
@@ -136,6 +137,7 @@ pub(super) const GEORADIUS: Command = Command {
         access: AccessRule::Each(&[KeyAccess::Reads, KeyAccess::Overwrites]),
         events: Events::store(Class::SortedSet, "georadiusstore", Destination::LastKey),
         misses: Misses::First,
+        copy: Some(DataCopy::of(|view, args| view.bytes_like(b"georadius_ro", &args[1..], &[]))),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(answer_or_store(txn, args, SearchCommand::Radius))),
@@ -193,6 +195,9 @@ pub(super) const GEORADIUSBYMEMBER: Command = Command {
         access: AccessRule::Each(&[KeyAccess::Reads, KeyAccess::Overwrites]),
         events: Events::store(Class::SortedSet, "georadiusstore", Destination::LastKey),
         misses: Misses::First,
+        copy: Some(DataCopy::of(|view, args| {
+            view.bytes_like(b"georadiusbymember_ro", &args[1..], &[])
+        })),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| {

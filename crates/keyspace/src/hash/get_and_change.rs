@@ -7,7 +7,8 @@ use super::{Hash, cost, repeat};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is};
 use crate::command::{
-    AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec, level,
+    AccessRule, Arg, ArgKind, Args, Command, DataCopy, Flags, Group, KeyAccess, Keys, Run, Spec,
+    level,
 };
 use crate::events::{Class, Events, Notifier};
 use crate::psync::{Commands, Executed, Repeat};
@@ -41,6 +42,11 @@ pub(super) const HGETEX: Command = Command {
         events: Events::changed(notify_hgetex),
         repeat: Repeat::By(repeat_hgetex),
         needs_level: level::NEEDS_REDIS_8,
+        copy: Some(DataCopy::of(|view, args| {
+            let fields = args.iter().skip(2).position(|arg| is(arg, "FIELDS"));
+            let fields = fields.and_then(|at| args.get(at + 4..)).unwrap_or_default();
+            view.bytes_like(b"hmget", &args[1..2], fields)
+        })),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(hgetex(txn, args))),

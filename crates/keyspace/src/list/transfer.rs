@@ -5,11 +5,11 @@ use resp::Reply;
 use super::element::{End, PoppedElement};
 use super::pop::{last_timeout_ms, pop_one};
 use super::{List, TIMEOUT, end, node_limit};
-use crate::access::Txn;
+use crate::access::{Txn, View};
 use crate::across::Spread;
 use crate::argument::{Answer, into_reply, is};
 use crate::command::{
-    AccessRule, Arg, Args, Block, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
+    AccessRule, Arg, Args, Block, Command, DataCopy, Flags, Group, KeyAccess, Keys, Run, Spec,
 };
 use crate::events::{Class, Events, Notifier};
 use crate::psync::{self, Repeat};
@@ -20,6 +20,19 @@ pub(super) const SOURCE: Arg = Arg::key("source");
 pub(super) const DESTINATION: Arg = Arg::key("destination");
 pub(super) const FLAGS: Flags = Flags::WRITE.and(Flags::DENYOOM);
 pub(super) const BLOCKING_FLAGS: Flags = FLAGS.and(Flags::BLOCKING);
+
+const FROM_RIGHT: DataCopy = DataCopy::of(|view, args| moved_bytes(view, args[1], End::Right, 1));
+const FROM_NAMED_END: DataCopy = DataCopy::of(|view, args| {
+    End::named(args[3]).map_or(0, |from| moved_bytes(view, args[1], from, 1))
+});
+
+/// About the size of the reply with so many elements from one end of a list.
+pub(super) fn moved_bytes(view: &View<'_>, source: &[u8], from: End, count: usize) -> usize {
+    let last = i64::try_from(count).unwrap_or(i64::MAX) - 1;
+    let range = if from == End::Left { [0, last] } else { [-1 - last, -1] };
+    let [start, stop] = range.map(|index| index.to_string());
+    view.bytes_like(b"lrange", &[source], &[start.as_bytes(), stop.as_bytes()])
+}
 
 pub(super) const LMOVE: Command = Command {
     spec: Spec {
@@ -36,6 +49,7 @@ pub(super) const LMOVE: Command = Command {
         events: Events::changed(notify_move_by_args),
         repeat: Repeat::Same,
         spread: Spread::ListMove,
+        copy: Some(FROM_NAMED_END),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(lmove(txn, args))),
@@ -77,6 +91,7 @@ pub(super) const RPOPLPUSH: Command = Command {
         events: Events::changed(|notifier, _| notify_move(notifier, End::Right, End::Left)),
         repeat: Repeat::Same,
         spread: Spread::ListMove,
+        copy: Some(FROM_RIGHT),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| {
@@ -99,6 +114,7 @@ pub(super) const BLMOVE: Command = Command {
         events: Events::changed(notify_move_by_args),
         repeat: Repeat::By(|executed| psync::transfer(executed, "LMOVE")),
         spread: Spread::ListMove,
+        copy: Some(FROM_NAMED_END),
         ..Spec::BASE
     },
     run: Run::Block(&Block {
@@ -131,6 +147,7 @@ pub(super) const BRPOPLPUSH: Command = Command {
         events: Events::changed(|notifier, _| notify_move(notifier, End::Right, End::Left)),
         repeat: Repeat::By(|executed| psync::transfer(executed, "RPOPLPUSH")),
         spread: Spread::ListMove,
+        copy: Some(FROM_RIGHT),
         ..Spec::BASE
     },
     run: Run::Block(&Block {

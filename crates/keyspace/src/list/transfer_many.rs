@@ -3,14 +3,16 @@
 use resp::Reply;
 
 use super::element::{End, PoppedElement};
-use super::transfer::{BLOCKING_FLAGS, DESTINATION, FLAGS, SOURCE, notify_move_by_args};
+use super::transfer::{
+    BLOCKING_FLAGS, DESTINATION, FLAGS, SOURCE, moved_bytes, notify_move_by_args,
+};
 use super::{List, NodeLimit, TIMEOUT, end, node_limit};
-use crate::access::Txn;
+use crate::access::{Txn, View};
 use crate::across::Spread;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::command::level::NEEDS_REDIS_8;
 use crate::command::{
-    AccessRule, Arg, ArgKind, Args, Block, Command, Group, KeyAccess, Keys, Run, Spec,
+    AccessRule, Arg, ArgKind, Args, Block, Command, DataCopy, Group, KeyAccess, Keys, Run, Spec,
 };
 use crate::events::Events;
 use crate::psync::{self, Executed, Repeat};
@@ -53,6 +55,7 @@ pub(super) const LMOVEM: Command = Command {
         needs_level: NEEDS_REDIS_8,
         repeat: Repeat::By(repeat),
         spread: Spread::ListMove,
+        copy: Some(DataCopy::of(|view, args| reply_bytes(view, args, &args[5..]))),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(lmovem(txn, args))),
@@ -79,6 +82,7 @@ pub(super) const BLMOVEM: Command = Command {
         needs_level: NEEDS_REDIS_8,
         repeat: Repeat::By(repeat),
         spread: Spread::ListMove,
+        copy: Some(DataCopy::of(|view, args| reply_bytes(view, args, &args[6..]))),
         ..Spec::BASE
     },
     run: Run::Block(&Block {
@@ -94,6 +98,11 @@ fn blmovem(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let request = MoveRequest::read(args, &args[6..])?;
     timeout_ms(args[5], txn.now_ms())?;
     Ok(request.attempt(txn)?.map_or(Reply::NullArray, Reply::Array))
+}
+
+fn reply_bytes(view: &View<'_>, args: Args<'_>, how_many: Args<'_>) -> usize {
+    MoveRequest::read(args, how_many)
+        .map_or(0, |it| moved_bytes(view, it.source, it.from, it.count))
 }
 
 /// A push and a pop of the elements that were moved, since older followers lack both commands. The push is first, so

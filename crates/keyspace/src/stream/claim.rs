@@ -11,13 +11,13 @@ use super::cost::{self, Reading};
 use super::group::{ConsumerNumber, Delivery, Group as ConsumerGroup};
 use super::id::{self, Id};
 use super::log::Log;
-use super::{Stream, no_key_or_group, range, repeat};
-use crate::access::Txn;
+use super::{Stream, no_key_or_group, range, repeat, reply_size};
+use crate::access::{Txn, View};
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::budget::{Budget, BudgetExceeded};
 use crate::command::{
-    AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Level, Misses, Run,
-    Spec,
+    AccessRule, Arg, ArgKind, Args, Command, DataCopy, Flags, Group, KeyAccess, Keys, Level,
+    Misses, Run, Spec,
 };
 use crate::events::Events;
 use crate::psync::Repeat;
@@ -55,6 +55,7 @@ pub(super) const XCLAIM: Command = Command {
         misses: Misses::First,
         tips: &["nondeterministic_output"],
         repeat: Repeat::By(repeat::claim),
+        copy: Some(DataCopy { applies: returns_entries, bytes: claimed_bytes }),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xclaim(txn, args))),
@@ -181,10 +182,10 @@ fn spend_on_ids(
 }
 
 fn require_group<'t>(
-    txn: &'t Txn<'_>,
+    view: &'t View<'_>,
     args: Args<'_>,
 ) -> Result<(&'t ConsumerGroup, &'t Log), Reply<'static>> {
-    let stream = txn.data::<Stream>(args[1])?;
+    let stream = view.data::<Stream>(args[1])?;
     let found = stream.and_then(|stream| Some((stream.groups.get(args[2])?, &stream.log)));
     found.ok_or_else(|| no_key_or_group(args[1], args[2]))
 }
@@ -286,6 +287,7 @@ pub(super) const XAUTOCLAIM: Command = Command {
         misses: Misses::First,
         tips: &["nondeterministic_output"],
         repeat: Repeat::By(repeat::auto_claim),
+        copy: Some(DataCopy { applies: returns_entries, bytes: autoclaimed_bytes }),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xautoclaim(txn, args))),
@@ -305,23 +307,7 @@ fn xautoclaim(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let now_ms = txn.now_ms();
     let idle_ms_min = idle_time(args[4], "XAUTOCLAIM")?;
     let start = id::parse_start(args[5])?;
-    let (mut count, mut just_id) = (AUTOCLAIM_COUNT, false);
-    let mut rest = &args[6..];
-    while let [option, tail @ ..] = rest {
-        rest = match tail {
-            [value, tail @ ..] if is(option, "COUNT") => {
-                let bad = Reply::error("ERR COUNT must be > 0");
-                let wanted = integer(value).ok().filter(|n| (1..=AUTOCLAIM_COUNT_MAX).contains(n));
-                count = wanted.ok_or(bad)?;
-                tail
-            }
-            _ if is(option, "JUSTID") => {
-                just_id = true;
-                tail
-            }
-            _ => return Err(SYNTAX),
-        };
-    }
+    let (count, just_id) = autoclaim_options(args)?;
     let (group, log) = require_group(txn, args)?;
     let level = txn.keyspace.level();
     let claim = Claim { idle_ms_min, now_ms, at_ms: now_ms, count: None, just_id, level };
@@ -356,4 +342,46 @@ fn xautoclaim(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         let next = next.unwrap_or(Id::MIN).reply();
         Reply::Array(vec![next, Reply::Array(claimed), Reply::Array(deleted)])
     })
+}
+
+/// COUNT and JUSTID.
+fn autoclaim_options(args: Args<'_>) -> Result<(i64, bool), Reply<'static>> {
+    let (mut count, mut just_id) = (AUTOCLAIM_COUNT, false);
+    let mut rest = &args[6..];
+    while let [option, tail @ ..] = rest {
+        rest = match tail {
+            [value, tail @ ..] if is(option, "COUNT") => {
+                let bad = Reply::error("ERR COUNT must be > 0");
+                let wanted = integer(value).ok().filter(|n| (1..=AUTOCLAIM_COUNT_MAX).contains(n));
+                count = wanted.ok_or(bad)?;
+                tail
+            }
+            _ if is(option, "JUSTID") => {
+                just_id = true;
+                tail
+            }
+            _ => return Err(SYNTAX),
+        };
+    }
+    Ok((count, just_id))
+}
+
+fn returns_entries(args: Args<'_>) -> bool {
+    !args[6..].iter().any(|option| is(option, "JUSTID"))
+}
+
+fn claimed_bytes(view: &View<'_>, args: Args<'_>) -> usize {
+    let ids = args[5..].iter().map_while(|id| id::parse(id).ok());
+    require_group(view, args).map_or(0, |(_, log)| reply_size::of_ids(log, ids))
+}
+
+fn autoclaimed_bytes(view: &View<'_>, args: Args<'_>) -> usize {
+    let bytes = || {
+        let (idle_ms_min, start) = (idle_time(args[4], "")?, id::parse_start(args[5])?);
+        let ((count, _), (group, log)) = (autoclaim_options(args)?, require_group(view, args)?);
+        let checked = group.pending_from(start).take((count * ATTEMPTS) as usize);
+        let idle = checked.filter(|(_, it)| it.has_waited(idle_ms_min, view.now_ms()));
+        Ok(reply_size::of_ids(log, idle.map(|(id, _)| id).take(count as usize)))
+    };
+    bytes().unwrap_or_else(|_: Reply<'_>| 0)
 }

@@ -67,6 +67,11 @@ impl Pending {
         let idle_ms = now_ms.wrapping_sub(self.delivery.at_ms) as i64;
         if self.consumer.is_some() { idle_ms.max(0) } else { -1 }
     }
+
+    /// Whether its last delivery was at least so long ago.
+    pub(super) fn has_waited(&self, idle_ms_min: i64, now_ms: u64) -> bool {
+        now_ms.saturating_sub(self.delivery.at_ms) as i64 >= idle_ms_min
+    }
 }
 
 /// The number of deliveries of an entry that will never be processed (XNACK FATAL).

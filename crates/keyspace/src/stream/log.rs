@@ -114,13 +114,17 @@ impl Log {
         self.node_bytes + shared_bytes + self.nodes.heap_bytes() + self.dead_nodes.heap_bytes()
     }
 
+    /// The nodes that may have entries from an id on.
+    pub(super) fn nodes_from(&self, start: Id) -> impl Iterator<Item = &(Id, Shared<Node>)> {
+        // The last node that starts before it may extend beyond it.
+        let from = self.node_around(start).map_or(start, |(first, _)| *first);
+        self.nodes.iter_after(move |first| *first < from)
+    }
+
     /// The entries within a range of ids.
     pub(super) fn range(&self, ids: RangeInclusive<Id>) -> impl Iterator<Item = Entry<'_>> {
         let (start, end) = ids.into_inner();
-        // The last node that starts before the range may extend into it.
-        let from = self.node_around(start).map_or(start, |(first, _)| *first);
-        let nodes = self.nodes.iter_after(move |first| *first < from);
-        let nodes = nodes.take_while(move |(first, _)| *first <= end);
+        let nodes = self.nodes_from(start).take_while(move |(first, _)| *first <= end);
         let nodes = nodes.filter(|(first, _)| self.dead_nodes.get(first).is_none());
         let entries = nodes.flat_map(|(first, node)| node.entries(*first));
         let entries = entries.take_while(move |entry| entry.id <= end);

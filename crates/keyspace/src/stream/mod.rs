@@ -33,6 +33,7 @@ mod read_group;
 mod read_group_cost;
 mod references;
 mod repeat;
+mod reply_size;
 #[cfg(test)]
 mod tests;
 mod trim;

@@ -10,12 +10,12 @@ use resp::Reply;
 use super::claim::idle_time;
 use super::cost::{self, Reading};
 use super::id::{self, Id};
-use super::{Stream, range};
+use super::{Stream, range, reply_size};
 use crate::access::View;
 use crate::across::Spread;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::command::{
-    Arg, ArgKind, Args, Block, Command, Flags, Group, Keys, Level, Run, Spec, level,
+    Arg, ArgKind, Args, Block, Command, DataCopy, Flags, Group, Keys, Level, Run, Spec, level,
 };
 
 pub(super) const COUNT: Arg = Arg::new("count", ArgKind::Integer).after("COUNT").optional();
@@ -42,6 +42,7 @@ pub(super) const XREAD: Command = Command {
         args: &[COUNT, MAXCOUNT, MAXSIZE, BLOCK, STREAMS],
         needs_level: Some(needed_level),
         spread: Spread::Streams,
+        copy: Some(DataCopy::of(reply_size::of_read)),
         ..Spec::BASE
     },
     run: Run::Block(&Block {

@@ -12,13 +12,13 @@ use super::read::{
     BLOCK, Budget, COUNT, MAXCOUNT, MAXSIZE, OPTIONS, Request, STREAMS, ids_after, needed_level,
     reply_or_null,
 };
-use super::{Stream, Unreported, range, read_group_cost, repeat};
+use super::{Stream, Unreported, range, read_group_cost, repeat, reply_size};
 use crate::access::{Txn, View};
 use crate::across::Spread;
 use crate::argument::{Answer, into_reply};
 use crate::command::{
-    AccessRule, Arg, ArgKind, Args, Block, Command, Due, Flags, Group, KeyAccess, Keys, Level,
-    Misses, Run, Spec,
+    AccessRule, Arg, ArgKind, Args, Block, Command, DataCopy, Due, Flags, Group, KeyAccess, Keys,
+    Level, Misses, Run, Spec,
 };
 use crate::events::Events;
 use crate::keyspace::{Call, Keyspace};
@@ -64,6 +64,7 @@ pub(super) const XREADGROUP: Command = Command {
         misses: Misses::All,
         repeat: Repeat::By(repeat::read_group),
         spread: Spread::Streams,
+        copy: Some(DataCopy::of(reply_size::of_read)),
         ..Spec::BASE
     },
     run: Run::Block(&Block {
@@ -269,8 +270,7 @@ impl GroupReader<'_> {
         group.order_claims();
         let (mut claimed, mut replies) = (Vec::new(), Vec::new());
         for (id, pending) in group.claimable() {
-            let since_ms = self.now_ms.saturating_sub(pending.delivery.at_ms) as i64;
-            if claimed.len() == self.count || since_ms < idle_ms_min {
+            if claimed.len() == self.count || !pending.has_waited(idle_ms_min, self.now_ms) {
                 break;
             }
             let Some(entry) = log.get(id) else {

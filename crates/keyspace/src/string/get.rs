@@ -8,7 +8,8 @@ use super::expiration::{
 use crate::access::{Txn, View};
 use crate::argument::{Answer, into_reply};
 use crate::command::{
-    AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
+    AccessRule, Arg, ArgKind, Args, Command, DataCopy, Flags, Group, KeyAccess, Keys, Misses, Run,
+    Spec,
 };
 use crate::events::Events;
 use crate::psync::{Commands, Executed, Repeat, command};
@@ -86,6 +87,7 @@ pub(super) const GETEX: Command = Command {
         events: Events::changed(|notifier, _| notifier.notify_expiry()),
         misses: Misses::First,
         repeat: Repeat::By(repeat_getex),
+        copy: Some(DataCopy::of(|view, args| view.bytes_like(b"get", &args[1..2], &[]))),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(getex(txn, args))),

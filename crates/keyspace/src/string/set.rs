@@ -11,7 +11,8 @@ use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is, option_value};
 use crate::command::level::redis_8_if;
 use crate::command::{
-    AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
+    AccessRule, Arg, ArgKind, Args, Command, DataCopy, Flags, Group, KeyAccess, Keys, Misses, Run,
+    Spec,
 };
 use crate::events::{Class, Events, Notifier};
 use crate::long_string::StoredString;
@@ -57,6 +58,10 @@ pub(super) const SET: Command = Command {
         misses: Misses::If(|args, _| returns_old_value(args)),
         needs_level: Some(|args| redis_8_if(keywords(&args[3..]).any(Comparison::is_named))),
         repeat: Repeat::By(repeat_set),
+        copy: Some(DataCopy {
+            applies: |args| args[3..].iter().any(|option| is(option, "GET")),
+            bytes: |view, args| view.bytes_like(b"get", &args[1..2], &[]),
+        }),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(set(txn, args))),

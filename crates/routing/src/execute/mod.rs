@@ -139,7 +139,13 @@ impl Router {
     ) -> Box<Segment> {
         let mut room = Room::offer(self.shard.memory(), &mut segment);
         loop {
-            segment = self.route_within_room(sink, shard, segment, deadline).await;
+            segment = match room.held_by(&segment) {
+                None => self.route_within_room(sink, shard, segment, deadline).await,
+                Some(ticket) => {
+                    let attempts = Box::pin(self.route_within_room(sink, shard, segment, deadline));
+                    Box::pin(room.until_blocked(&ticket, attempts)).await
+                }
+            };
             if !room.is_too_little(segment.response.outcome) {
                 break;
             }

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use memory::{Account, Held, Memory, NoRoom};
-use shard::{FREE_ROOM_BYTES, Hangups, Outcome, ReplySink, Segment};
-use tokio::time::sleep;
+use shard::{FREE_ROOM_BYTES, Hangups, Outcome, ReplySink, Segment, Ticket};
+use tokio::time::{sleep, timeout};
 
 /// A pipeline gets more room only for a single reply. Its client reads these before the next ones are computed.
 const PIPELINE_ROOM_MAX: usize = 2 << 20;
@@ -32,14 +32,35 @@ impl Room {
     /// Gives a request the room that is there without waiting.
     #[inline]
     pub(super) fn offer(memory: &Arc<Memory>, segment: &mut Segment) -> Room {
-        // What a blocked command will pop is not known.
-        if segment.request.room > 0 || segment.request.blocking().is_some() {
+        if segment.request.room > 0 {
             return Room { held: None, is_given: true };
         }
         let usual = Some(segment.usual_room).filter(|bytes| *bytes > FREE_ROOM_BYTES);
         let held = usual.and_then(|bytes| memory.reserve_if_ample(Account::Replies, bytes));
         segment.request.room = held.as_ref().map_or(FREE_ROOM_BYTES, Held::bytes);
         Room { held, is_given: false }
+    }
+
+    /// The ticket of a request that may block with a reservation.
+    #[inline]
+    pub(super) fn held_by(&self, segment: &Segment) -> Option<Arc<Ticket>> {
+        self.held.as_ref().and(segment.request.blocking()).map(|it| it.ticket.clone())
+    }
+
+    /// Runs the attempts of such a request, and releases its memory once it is blocked, which may last for ever.
+    pub(super) async fn until_blocked<T>(
+        &mut self,
+        ticket: &Ticket,
+        attempts: impl Future<Output = T>,
+    ) -> T {
+        let mut attempts = std::pin::pin!(attempts);
+        while !ticket.is_blocked() {
+            if let Ok(ended) = timeout(Hangups::CHECK_INTERVAL, &mut attempts).await {
+                return ended;
+            }
+        }
+        self.held = None;
+        attempts.await
     }
 
     /// Whether an outcome asks for [`Room::raise`].

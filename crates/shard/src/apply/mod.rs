@@ -231,6 +231,7 @@ impl ShardMachine {
             across: across.clone(),
             settings: settings.clone(),
             metrics: metrics.clone(),
+            memory: memory.clone(),
             quorum: Arc::new(Quorum::new(settings.clone())),
             scripts: scripts.clone(),
         });
@@ -358,6 +359,7 @@ impl ShardMachine {
             Disposition::Block { is_other } => {
                 // It is logged when the command is served.
                 segment.response.logged.clear();
+                (segment.place, segment.response.held) = (None, None);
                 self.blocked.block(segment, is_other, entry.term)
             }
         };

@@ -5,7 +5,7 @@
 //! its bytes in the entry. One that is left out is found when the entry was applied
 //! (`Blocked::update_ready_key`) and served by the next entry. So only commands that can add data
 //! are considered, and at most as many pops are listed as elements may arrive. The same
-//! holds for the readers of each consumer group.
+//! holds for the readers of each consumer group. Some are also limited by their replies (`long_replies`).
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
@@ -13,12 +13,13 @@ use keyspace::command::{Flags, Group};
 use keyspace::entry::{EntryWriter, Record};
 use keyspace::{Args, Command, Run};
 
+use super::long_replies::{ENTRY_BYTES_MAX, SHORT_BYTES_MAX};
 use super::{KeyFilter, Keys, Registry, Wanted};
 use crate::request::Receipt;
 use crate::witness;
 
 /// Waiters that one entry lists. Each costs a command on every replica, a microsecond or two.
-const WAITERS_MAX: usize = 1024;
+pub(super) const WAITERS_MAX: usize = 1024;
 
 /// Bytes of the listed commands, an entry's worth.
 const WAITERS_BYTES_MAX: usize = 1024 * 1024;
@@ -59,7 +60,10 @@ impl Registry {
             plan.note_records(records);
         }
         plan.list_noted();
-        let waiters = plan.chosen.into_iter().collect();
+        let (waiters, postponed) = (plan.chosen.into_iter().collect(), plan.postponed);
+        for (waiter, bytes) in postponed {
+            self.blocked.entry(waiter).and_modify(|blocked| blocked.reply_bytes = bytes);
+        }
         let mut listed = Listed { waiters, ..Listed::default() };
         for ReadyKey { key, listed_up_to, is_listed } in ready_keys {
             if is_listed {
@@ -72,6 +76,7 @@ impl Registry {
         }
         for waiter in &listed.waiters {
             let blocked = self.blocked.get_mut(waiter).expect("only blocked commands are chosen");
+            blocked.reply_bytes = 0;
             let earlier = blocked.listed_in.replace(batch);
             debug_assert_eq!(earlier, None, "a waiter is listed in one entry at a time");
             writer.waiter(*waiter, &blocked.segment.request.writes);
@@ -84,6 +89,17 @@ impl Registry {
             writer.ready(*db, key);
         }
         listed
+    }
+
+    /// The waiters of a ready key that follow the last listed one: one more than an entry lists, if there are so many.
+    pub(super) fn next_waiters(&self, db: u8, key: &[u8], listed_up_to: u64) -> Vec<u64> {
+        let sets = self.queues.get(db, key).into_iter().flat_map(|it| it.ready_waiters(|_| true));
+        let behind =
+            sets.flat_map(|set| set.range(listed_up_to + 1..).take(READY_KEY_WAITERS_MAX + 1));
+        let mut waiters: Vec<u64> = behind.copied().collect();
+        waiters.sort_unstable();
+        waiters.truncate(READY_KEY_WAITERS_MAX + 1);
+        waiters
     }
 }
 
@@ -102,6 +118,8 @@ struct ReadyKey {
 struct Additions {
     /// Upper limit of the elements that may be added.
     elements: usize,
+    /// Their size.
+    bytes: usize,
     /// Whether the key is in the queue of keys to process.
     queued: bool,
 }
@@ -114,6 +132,10 @@ struct Plan<'a> {
     queue: VecDeque<(u8, &'a [u8])>,
     chosen: BTreeSet<u64>,
     bytes: usize,
+    /// Of the chosen waiters with long replies.
+    reply_bytes: usize,
+    /// Those that have to wait for a later entry, with the sizes of their replies.
+    postponed: Vec<(u64, usize)>,
 }
 
 impl<'a> Plan<'a> {
@@ -125,6 +147,8 @@ impl<'a> Plan<'a> {
             queue: VecDeque::new(),
             chosen: BTreeSet::new(),
             bytes: 0,
+            reply_bytes: 0,
+            postponed: Vec::new(),
         }
     }
 
@@ -143,18 +167,12 @@ impl<'a> Plan<'a> {
             if is_closed(key) {
                 continue;
             }
-            let mut waiters = Vec::new();
-            if let Some(queue) = registry.queues.get(*db, key) {
-                for set in queue.ready_waiters(|_| true) {
-                    let behind = set.range(listed_up_to + 1..);
-                    waiters.extend(behind.take(READY_KEY_WAITERS_MAX + 1));
-                }
-            }
-            waiters.sort_unstable();
+            let waiters = registry.next_waiters(*db, key, *listed_up_to);
             let first = waiters.iter().take(READY_KEY_WAITERS_MAX);
             // Stop at a waiter that another entry lists: it has to be served first if that entry
             // did not serve it.
-            let listed: Vec<u64> = first.copied().take_while(|waiter| self.list(*waiter)).collect();
+            let listed: Vec<u64> =
+                first.copied().take_while(|waiter| self.list(*waiter, 0)).collect();
             let all = listed.len() == waiters.len();
             let last = listed.last().copied();
             let listed_up_to = (!all).then_some(last.unwrap_or(*listed_up_to));
@@ -182,7 +200,7 @@ impl<'a> Plan<'a> {
         let Some(command) = keyspace::lookup(args) else { return };
         if let Run::Block(_) = command.run {
             if let Some(key) = Keys::of(command, args).destination {
-                self.note_addition(db, key, 1);
+                self.note_addition(db, key, (1, 0));
             }
             return;
         }
@@ -190,10 +208,16 @@ impl<'a> Plan<'a> {
             Adds::Nothing => {}
             Adds::Everything => {
                 for waiter in self.registry.blocked.keys().take(WAITERS_MAX) {
-                    self.list(*waiter);
+                    let is_reader = self.registry.blocked[waiter].wanted == Wanted::Stream;
+                    self.list(*waiter, if is_reader { ENTRY_BYTES_MAX } else { 0 });
                 }
             }
             Adds::Keys(elements) => {
+                // The size of a whole collection is not known.
+                let bytes = match elements {
+                    WAITERS_MAX => ENTRY_BYTES_MAX,
+                    _ => args.iter().map(|arg| arg.len()).sum(),
+                };
                 let other_db = command.spec.flags.has(Flags::OTHER_DB);
                 let databases = match other_db {
                     true => 0..self.registry.queues.databases(),
@@ -201,20 +225,21 @@ impl<'a> Plan<'a> {
                 };
                 let _ = command.spec.key_indexes(args, &mut |index| {
                     for db in databases.clone() {
-                        self.note_addition(db, args[index], elements);
+                        self.note_addition(db, args[index], (elements, bytes));
                     }
                 });
             }
         }
     }
 
-    /// Notes that up to `elements` more elements may be added to a key.
-    fn note_addition(&mut self, db: u8, key: &'a [u8], elements: usize) {
+    /// Notes that up to so many more elements and bytes may be added to a key.
+    fn note_addition(&mut self, db: u8, key: &'a [u8], (elements, bytes): (usize, usize)) {
         if self.registry.queues.get(db, key).is_none() {
             return;
         }
         let additions = self.additions.entry((db, key)).or_default();
         additions.elements = additions.elements.saturating_add(elements);
+        additions.bytes += bytes;
         if !std::mem::replace(&mut additions.queued, true) {
             self.queue.push_back((db, key));
         }
@@ -226,40 +251,57 @@ impl<'a> Plan<'a> {
         while let Some((db, key)) = self.queue.pop_front() {
             let additions = self.additions.get_mut(&(db, key)).expect("noted before");
             additions.queued = false;
-            let elements = additions.elements;
+            let (elements, bytes) = (additions.elements, additions.bytes);
             let queue = registry.queues.get(db, key).expect("checked before");
             for (_, waiters) in queue.groups() {
-                self.list_first(waiters, elements);
+                self.list_first(waiters, elements, bytes / elements.min(waiters.len()));
             }
-            self.list_first(queue.waiters_wanting(Wanted::List), elements);
-            self.list_first(queue.waiters_wanting(Wanted::SortedSet), elements);
+            self.list_first(queue.waiters_wanting(Wanted::List), elements, bytes / elements);
+            self.list_first(queue.waiters_wanting(Wanted::SortedSet), elements, 0);
             // One entry may serve all other stream reads.
-            self.list_first(queue.waiters_wanting(Wanted::Stream), usize::MAX);
+            self.list_first(queue.waiters_wanting(Wanted::Stream), usize::MAX, bytes);
         }
     }
 
-    /// Lists up to `count` waiters that no other entry lists.
-    fn list_first(&mut self, waiters: &BTreeSet<u64>, mut count: usize) {
+    /// Lists up to `count` waiters that no other entry lists, each of which may get so many of the added bytes.
+    fn list_first(&mut self, waiters: &BTreeSet<u64>, mut count: usize, bytes: usize) {
         for waiter in waiters {
             if count == 0 || self.is_full() {
                 break;
             }
-            count -= usize::from(self.list(*waiter));
+            let postponed = self.postponed.len();
+            count -= usize::from(self.list(*waiter, bytes));
+            // A pop must not pass a waiter that came first.
+            if self.postponed.len() > postponed
+                && self.registry.blocked[waiter].wanted == Wanted::List
+            {
+                break;
+            }
         }
     }
 
-    /// Lists a waiter; `false`: another entry in flight lists it, or one of its keys is locked.
-    fn list(&mut self, waiter: u64) -> bool {
+    /// Lists a waiter; `false`: another entry in flight lists it, one of its keys is locked, or its reply would
+    /// be too long with the added bytes.
+    fn list(&mut self, waiter: u64, added_bytes: usize) -> bool {
         let registry = self.registry;
         let blocked = &registry.blocked[&waiter];
         let mut keys = blocked.awaited.iter().chain(&blocked.destination);
         if blocked.listed_in.is_some() || keys.any(|key| (self.is_locked)(key)) {
             return false;
         }
+        let reply_bytes = blocked.reply_bytes + added_bytes;
+        if blocked.copies_data() && reply_bytes > SHORT_BYTES_MAX && !self.chosen.contains(&waiter)
+        {
+            if self.reply_bytes >= ENTRY_BYTES_MAX {
+                self.postponed.push((waiter, reply_bytes));
+                return false;
+            }
+            self.reply_bytes += reply_bytes;
+        }
         if self.chosen.insert(waiter) {
             self.bytes += blocked.segment.request.writes.bytes();
             if let Some(key) = &blocked.destination {
-                self.note_addition(blocked.db, key, 1);
+                self.note_addition(blocked.db, key, (1, reply_bytes));
             }
         }
         true

@@ -43,6 +43,7 @@ use base::unix_ms;
 
 mod due;
 mod listing;
+mod long_replies;
 mod queues;
 
 pub(crate) use listing::Listed;
@@ -106,6 +107,8 @@ struct BlockedCommand {
     group: Option<Bytes>,
     /// It may find something although no key has changed.
     has_due_time: bool,
+    /// If it copies data: about what has arrived for it, and was left to a later entry.
+    reply_bytes: usize,
     /// The batch in flight that lists it.
     listed_in: Option<u64>,
     /// Its deadline passed while it was listed.
@@ -596,6 +599,7 @@ impl BlockedCommand {
             wanted,
             group,
             has_due_time,
+            reply_bytes: 0,
             listed_in: None,
             timed_out: false,
             must_reroute: false,

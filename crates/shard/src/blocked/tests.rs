@@ -609,6 +609,57 @@ fn a_new_entry_lists_one_waiter_of_each_consumer_group() {
 }
 
 #[test]
+fn an_entry_lists_few_readers_with_long_replies_also_while_more_is_added() {
+    let mut shard = TestShard::new();
+    let mut readers = shard.run(&["xread block 0 streams s $"; 8]);
+    shard.run(&[&format!("xadd s * f {}", "x".repeat(3 << 20))]);
+    assert_eq!(answered(&mut readers), 3);
+    assert_eq!(shard.count_listed(&["xadd s * f v"]), [3, 2]);
+    assert_eq!(answered(&mut readers), 8);
+    shard.expect_equal_replicas();
+}
+
+#[test]
+fn readers_with_long_replies_are_sent_again_while_memory_is_scarce() {
+    let mut shard = TestShard::new();
+    let mut readers = shard.run(&["xread block 0 streams s $"; 5]);
+    shard.leader.keyspace.set_followers_memory(10 << 20);
+    shard.run(&[&format!("xadd s * f {}", "x".repeat(3 << 20))]);
+    assert_eq!(shard.run_until_idle(), 0);
+    assert_eq!(texts(&mut readers[3..]), ["NotLeader"; 2]);
+}
+
+#[test]
+fn groups_with_long_replies_that_do_not_fit_into_the_next_entry_are_sent_again() {
+    let mut shard = TestShard::new();
+    let mut readers = Vec::from_iter((0..4).map(|group| {
+        shard.run(&[&format!("xgroup create s {group} $ mkstream")]);
+        shard.run_one(&format!("xreadgroup group {group} me block 0 streams s >"))
+    }));
+    assert_eq!(shard.count_listed(&[&format!("xadd s * f {}", "x".repeat(9 << 20))]), [1, 1]);
+    assert_eq!(texts(&mut readers[2..]), ["NotLeader"; 2]);
+}
+
+#[test]
+fn a_long_element_passes_few_moves_in_one_entry_and_no_pop_overtakes_them() {
+    let mut shard = TestShard::new();
+    let mut waiting = shard.run(&["blmove l l left right 0"; 5]);
+    waiting.push(shard.run_one("blpop l 0"));
+    assert_eq!(shard.count_listed(&[&format!("rpush l {}", "x".repeat(3 << 20))]), [3, 3]);
+    assert_eq!(answered(&mut waiting), 6);
+}
+
+#[test]
+fn a_flush_ends_the_wait_of_every_group() {
+    let mut shard = TestShard::new();
+    shard.run(&["xgroup create s g $ mkstream", "xgroup create s h $"]);
+    let of = |group: &str| format!("xreadgroup group {group} me block 0 streams s >");
+    let mut readers = shard.run(&[&of("g"), &of("g"), &of("h")]);
+    shard.count_listed(&["flushall"]);
+    assert!(texts(&mut readers).iter().all(|text| text.starts_with('-')));
+}
+
+#[test]
 fn an_entry_reaches_the_next_consumer_if_the_listed_one_is_served_by_another_stream() {
     let mut shard = TestShard::new();
     shard.run(&["xgroup create s g $ mkstream", "xgroup create t g $ mkstream"]);

@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 use tokio::sync::Mutex;
 
-pub(crate) use self::sizes::sizes;
 #[cfg(feature = "sim")]
 pub use self::sizes::stage_small_writes;
+pub(crate) use self::sizes::{LONG_REPLY_BYTES_MIN, sizes};
 pub(crate) use self::stage::{
     PART_BYTE, PinnedStage, STAGE_UNIT, Shortened, Stage, part, without_parts,
 };

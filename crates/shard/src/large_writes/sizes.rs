@@ -27,3 +27,6 @@ pub(crate) fn sizes() -> Sizes {
     }
     Sizes { large_min: 16 << 10, staged_min: 3 << 19, part: 256 << 10 }
 }
+
+/// From here on, a reply takes its replicas about as long as a large write.
+pub(crate) const LONG_REPLY_BYTES_MIN: usize = 64 << 10;

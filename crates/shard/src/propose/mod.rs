@@ -43,6 +43,7 @@ use std::time::Duration;
 use base::Supervisor;
 use cluster::migration::SlotSet;
 use keyspace::Keyspace;
+use memory::Memory;
 use metrics::Metrics;
 use proto::transaction::Status;
 use raft::Group;
@@ -83,6 +84,7 @@ pub(crate) struct Parts {
     pub stage: Arc<Stage>,
     pub settings: Arc<Settings>,
     pub metrics: Arc<Metrics>,
+    pub memory: Arc<Memory>,
     pub quorum: Arc<Quorum>,
     /// Until it is set, scripts are answered as if this node did not lead.
     pub scripts: Arc<OnceLock<Scripts>>,

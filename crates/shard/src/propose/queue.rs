@@ -32,6 +32,8 @@ pub(super) struct Queue {
     next_batch: u64,
     /// Batches in flight, a handful, in order.
     in_flight: VecDeque<u64>,
+    /// The replies of waiting segments may have been measured before a large write ran.
+    pub(super) follows_large: bool,
 }
 
 impl Queue {

@@ -1,7 +1,7 @@
 //! Chooses the waiting segments for a batch.
 //!
 //! Invariant: no segment starves. Scripts overtake plain writes only within the segments that fit into one batch, and
-//! those writes then follow in the same entry.
+//! those writes then follow in the same entry. Those that wait for a large write are the first of the next batch.
 
 use std::time::Duration;
 
@@ -18,6 +18,9 @@ use crate::request::{BeyondMemory, Outcome, Request, Segment};
 
 /// From this size on, a segment has to fit the disk. For many smaller ones at once, the disk's margin suffices.
 const MEASURED_BYTES_MIN: usize = 1 << 20;
+
+/// Many requests may return what a write of this size has stored. So they wait for the next batch, and are measured again.
+const LARGE_BYTES_MIN: usize = 256 << 10;
 
 /// Which segments to take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +58,7 @@ impl Taking<'_> {
         let bytes_max = self.parts.settings.batch_bytes_max();
         let commands_max = self.parts.settings.batch_commands_max();
         let mut deliveries = Deliveries::default();
-        let now = uptime();
+        let (now, mut has_large) = (uptime(), false);
         while let Some(next) = queue.front() {
             if selection == Selection::AfterScripts(taken.len()) {
                 break;
@@ -63,6 +66,10 @@ impl Taking<'_> {
             if has_to_wait(&next.request, before) {
                 pace.drain();
                 break;
+            }
+            if has_large && next.request.is_measured() && next.staged.is_none() {
+                passed.extend(queue.pass());
+                continue;
             }
             let is_wanted = next.request.scripts().is_some() == (selection == Selection::Scripts);
             if is_wanted || selection == Selection::Scripts {
@@ -83,16 +90,21 @@ impl Taking<'_> {
             if let Some(mut segment) =
                 queue.take(self.batch.number, self.parts.slots.gate(), &mut deliveries)
             {
-                match self.ends_unexecuted(&mut segment, now) {
+                let has_grown = |it: &mut Segment| queue.follows_large && self.has_grown(it);
+                match self.ends_unexecuted(&mut segment, now) || has_grown(&mut segment) {
                     true => deliveries.deliver(segment),
                     false => taken.push(segment),
                 }
             }
             if taken.len() == before {
                 (bytes, commands) = (bytes - own_bytes, commands - own_commands);
+            } else {
+                has_large |= own_bytes >= LARGE_BYTES_MIN;
             }
         }
         queue.put_back(passed);
+        let is_settled = queue.len() == 0 && queue.batches_in_flight() == 1;
+        queue.follows_large = has_large || (queue.follows_large && !is_settled);
         deliveries.flush();
         taken
     }
@@ -130,6 +142,16 @@ impl Taking<'_> {
             segment.abort();
         }
         is_broken
+    }
+
+    /// Gives a segment back if its replies have become long since it was admitted, and returns whether it did.
+    fn has_grown(&self, Segment { request, response, reply_bytes, .. }: &mut Segment) -> bool {
+        let Some(bytes) = request.measure(&self.parts.keyspace, response) else { return true };
+        let has_grown = bytes >= LARGE_BYTES_MIN && bytes / 2 > *reply_bytes;
+        if has_grown {
+            response.outcome = Outcome::NotLeader;
+        }
+        has_grown
     }
 
     /// Whether it only adds data, and more than there is room for. Many such requests may have been admitted at once.

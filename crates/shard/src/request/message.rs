@@ -224,12 +224,16 @@ pub(crate) fn decode_request(
     if (ticket.is_some() || watch.is_some()) && totals != [1, 0, 0] {
         return Err("a blocking or watched request with more than one command");
     }
-    let (mut scripts, mut block, mut has_transactions) = (None, None, false);
-    each_command(&writes, &mut |args| match keyspace::lookup(args).map(|command| command.run) {
-        Some(Run::Draft(_)) if scripts.is_none() => scripts = Some(RunAs(script_user(&message))),
-        Some(Run::Block(how)) => block = Some(how),
-        Some(Run::Read(_)) => has_transactions = true,
-        _ => {}
+    let (mut scripts, mut block, mut copies_data) = (None, None, false);
+    each_command(&writes, &mut |args| {
+        let Some(command) = keyspace::lookup(args) else { return };
+        copies_data |= command.spec.copies_data(args);
+        match command.run {
+            Run::Draft(_) if scripts.is_none() => scripts = Some(RunAs(script_user(&message))),
+            Run::Block(how) => block = Some(how),
+            Run::Read(_) => copies_data = true,
+            _ => {}
+        }
     });
     let kind = match (ticket, watch) {
         (Some(ticket), _) => {
@@ -244,7 +248,7 @@ pub(crate) fn decode_request(
         needs_all_slots: message.needs_all_slots,
         may_divide: message.may_divide,
         room: usize::try_from(message.room_bytes).unwrap_or(usize::MAX),
-        has_transactions,
+        copies_data,
         client: message.writer,
         receipt: message.receipt.map(Receipt::from),
         kind,

@@ -69,8 +69,8 @@ pub struct Request {
     pub is_local: bool,
     /// Such a read does not count as an access of its keys (CLIENT NO-TOUCH).
     pub is_untouched: bool,
-    /// Its writes may have reads among them.
-    pub(crate) has_transactions: bool,
+    /// Its writes may have reads among them, or commands that [copy data](keyspace::command::DataCopy).
+    pub(crate) copies_data: bool,
     /// If it is forwarded: by what the node of its client recognizes it in the log.
     pub receipt: Option<Receipt>,
     kind: Kind,
@@ -188,13 +188,20 @@ impl Request {
 
     /// Adds a write.
     pub fn write(&mut self, db: u8, args: Args<'_>, silent: bool) {
+        let copies_data = keyspace::lookup(args).is_some_and(|it| it.spec.copies_data(args));
+        self.write_known(db, args, silent, copies_data);
+    }
+
+    /// The same for a caller that has the command's row, and so knows whether it copies data.
+    pub fn write_known(&mut self, db: u8, args: Args<'_>, silent: bool, copies_data: bool) {
+        self.copies_data |= copies_data;
         copying_in_turn(args.iter().map(|arg| arg.len()).sum(), || self.writes.command(db, args));
         self.push(OpKind::Write, 1, silent);
     }
 
     /// Adds a command that runs on a draft: a script, or ONCE.
     pub fn script(&mut self, db: u8, args: Args<'_>, silent: bool, user: RunAs) {
-        self.write(db, args, silent);
+        self.write_known(db, args, silent, false);
         self.kind = Kind::Scripts(user);
     }
 
@@ -231,7 +238,7 @@ impl Request {
             commands.iter().map(|(db, args)| (*db, &args[..])),
         );
         self.push(kind, 1, silent);
-        self.has_transactions = true;
+        self.copies_data = true;
         match (watch, scripts) {
             (Some(watch), scripts) => self.kind = Kind::Watched(watch.for_exec(), scripts),
             (None, Some(user)) => self.kind = Kind::Scripts(user),
@@ -270,8 +277,7 @@ impl Request {
         clear_buffer(&mut self.literals);
         (self.client, self.admission, self.needs_all_slots) = (0, Admission::NONE, false);
         (self.alias, self.receipt, self.kind, self.may_divide) = (0, None, Kind::Pipeline, false);
-        (self.room, self.is_local, self.is_untouched, self.has_transactions) =
-            (0, false, false, false);
+        (self.room, self.is_local, self.is_untouched, self.copies_data) = (0, false, false, false);
     }
 }
 
@@ -428,7 +434,12 @@ impl Request {
                 unreachable!("only a leader's own entry holds such a record")
             }
         }
-        self.has_transactions |= matches!(record, Record::Transaction { .. });
+        self.copies_data |= match record {
+            Record::Command { args, .. } => {
+                keyspace::lookup(args).is_some_and(|it| it.spec.copies_data(args))
+            }
+            _ => true,
+        };
         self.push(kind, 1, silent);
     }
 

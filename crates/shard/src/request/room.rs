@@ -1,7 +1,7 @@
 //! The room for a request's replies, and the pieces of a pipeline whose replies exceed it (decision 0051).
 //!
 //! A sender says how much it has reserved. Reads are answered as far as that goes. A request with writes cannot stop
-//! in the middle, so its reads are measured before it goes into the log.
+//! in the middle, so what it returns of the data is measured before it goes into the log.
 
 use keyspace::{Call, Keyspace, Run};
 
@@ -23,25 +23,33 @@ impl Request {
         if self.room == 0 { usize::MAX } else { self.room }
     }
 
-    /// Before its entry: gives the response its outcome if the replies to the reads would exceed the room now.
+    /// Whether it has replies that are measured. Those of scripts exist before their entry.
     #[inline]
-    pub(crate) fn exceeds_room(&self, keyspace: &Keyspace, response: &mut Response) -> bool {
-        let has_reads = self.reads.records() > 0 || self.has_transactions;
-        has_reads && self.room > 0 && self.scripts().is_none() && self.measure(keyspace, response)
+    pub(crate) fn is_measured(&self) -> bool {
+        (self.reads.records() > 0 || self.copies_data) && self.scripts().is_none()
     }
 
-    fn measure(&self, keyspace: &Keyspace, response: &mut Response) -> bool {
+    /// Before its entry: about how long the replies would be now. `None`: they exceed the room, and the response has its
+    /// outcome.
+    #[inline]
+    pub(crate) fn measure(&self, keyspace: &Keyspace, response: &mut Response) -> Option<usize> {
+        if self.is_measured() { self.measure_records(keyspace, response) } else { Some(0) }
+    }
+
+    fn measure_records(&self, keyspace: &Keyspace, response: &mut Response) -> Option<usize> {
         let (mut bytes, mut written, mut fitting) = (0_usize, 0, 0);
-        let bytes_max = self.room.max(UNDIVIDED_BYTES_MAX);
+        let bytes_max = self.room_bytes().max(UNDIVIDED_BYTES_MAX);
         for part in self.parts() {
             let Part::Record { record, .. } = part else { continue };
             let before = bytes;
-            record.each_command(&mut |db, args| match keyspace::lookup(args) {
-                Some(command) if matches!(command.run.attempt(), Run::Read(_)) => {
+            record.each_command(&mut |db, args| {
+                let Some(command) = keyspace::lookup(args) else { return };
+                let is_read = matches!(command.run.attempt(), Run::Read(_));
+                if is_read || command.spec.copies_data(args) {
                     let reply_bytes = keyspace.reply_bytes(&Call { command, args, db });
                     bytes = bytes.saturating_add(reply_bytes.max(written));
                 }
-                _ => {
+                if !is_read {
                     let long =
                         args.iter().map(|arg| arg.len()).filter(|len| *len >= WRITTEN_BYTES_MIN);
                     written = long.fold(written, usize::max);
@@ -50,14 +58,15 @@ impl Request {
             if bytes > bytes_max && self.may_divide && self.records() > 1 {
                 (response.outcome, response.wanted_bytes) =
                     (Outcome::TooLong(fitting.max(1)), bytes - before);
-                return true;
+                return None;
             }
             fitting += 1;
         }
-        if bytes > self.room {
+        if bytes > self.room_bytes() {
             (response.outcome, response.wanted_bytes) = (Outcome::Partial(0), bytes);
+            return None;
         }
-        bytes > self.room
+        Some(bytes)
     }
 
     /// A pipeline with at most `count` of this one's records, from the one with the index `first` on. It has the known
@@ -118,11 +127,13 @@ mod tests {
             request.write(0, write, false);
             (0..reads).for_each(|_| request.read(0, &[b"get", key], false));
             let mut response = Response::default();
-            request.exceeds_room(&keyspace, &mut response).then_some(response.outcome)
+            request.measure(&keyspace, &mut response).is_none().then_some(response.outcome)
         };
         assert_eq!(outcome(&[b"incr", b"n"], b"n", 100), None);
         assert_eq!(outcome(&[b"incr", b"n"], b"long", 1), Some(Outcome::Partial(0)));
         assert_eq!(outcome(&[b"incr", b"n"], b"long", 100), Some(Outcome::TooLong(3)));
         assert_eq!(outcome(&[b"set", b"new", &value], b"new", 100), Some(Outcome::TooLong(3)));
+        assert_eq!(outcome(&[b"getex", b"long"], b"n", 0), Some(Outcome::Partial(0)));
+        assert_eq!(outcome(&[b"set", b"long", b"x"], b"n", 0), None);
     }
 }

@@ -3,7 +3,7 @@
 use keyspace::across::Reach;
 use metrics::errors::ErrorCounts;
 use resp::Reply;
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
 use tokio::time::Instant;
 
 use super::{Deliveries, Ending, OpKind, Outcome, Request, Response, SegmentReceiver};
@@ -30,6 +30,10 @@ pub struct Segment {
     pub(crate) met: Option<Box<Reach>>,
     /// Its records have gone into the log ahead of it.
     pub(crate) staged: Option<Box<Staged>>,
+    /// The length of its replies when the leader admitted it.
+    pub(crate) reply_bytes: usize,
+    /// Its place in the window of large writes.
+    pub(crate) place: Option<OwnedSemaphorePermit>,
     /// Its last run on a draft had effects.
     pub(crate) has_effects: bool,
 }

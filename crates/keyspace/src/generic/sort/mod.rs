@@ -21,7 +21,8 @@ use crate::access::{Found, Txn, View};
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::budget::{BudgetExceeded, SCRATCH_BYTES};
 use crate::command::{
-    AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
+    AccessRule, Arg, ArgKind, Args, Command, DataCopy, Flags, Group, KeyAccess, Keys, Misses, Run,
+    Spec,
 };
 use crate::events::{Class, Destination, Events};
 use crate::hash::Hash;
@@ -79,6 +80,10 @@ pub(super) const SORT: Command = Command {
         misses: Misses::First,
         reaches_any_slot: Some(reaches_any_slot),
         categories: Some(&["@write", "@set", "@sortedset", "@list", "@slow", "@dangerous"]),
+        copy: Some(DataCopy {
+            applies: |args| store_index(args).is_none(),
+            bytes: |view, args| view.bytes_like(b"sort_ro", &args[1..], &[]),
+        }),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(sort(txn, args))),
