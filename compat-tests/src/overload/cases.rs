@@ -49,7 +49,7 @@ const fn holding(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 32] = [
+pub const CASES: [Case; 35] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -95,7 +95,16 @@ pub const CASES: [Case; 32] = [
     case("renewals", "100 clients GETEX 20 MB", renewals),
     case("renewing-pipelines", "4 slow readers pipeline 1,000 GETEXs of 1 MB", renewing_pipelines),
     case("backlogs", "60 slow readers XREADGROUP 10 MB each", backlogs),
-    case("fan-out", "an entry of 10 MB wakes 100 readers of a stream", fan_out),
+    case("fan-out", "an entry of 10 MB wakes 100 readers of a stream", |load| fan_out(load, 0)),
+    holding(case("woken-groups", "the same with 50 consumer groups among them", |load| {
+        fan_out(load, 50)
+    })),
+    case(
+        "new-groups",
+        "60 slow readers create a group and read its 10 MB in one pipeline",
+        new_groups,
+    ),
+    case("places", "60 slow readers GEORADIUS 10 MB", places),
     case("flood", "50 clients SET 100 KB 200 times", flood),
     case("half-sent", "20 clients send half of a value of 50 MB", half_sent),
     case("last-pages", "12 clients search for the last 10 of 20,000 documents", last_pages),
@@ -300,24 +309,51 @@ fn backlogs(load: &Load) {
     producer.call(&["DEL", "backlog"]);
 }
 
-fn fan_out(load: &Load) {
+fn fan_out(load: &Load, groups: usize) {
     let (mut producer, value) = (load.ports.connect(0), &load.bytes[..load.scaled(10 * MB)]);
-    producer.call_all((0..50).map(|n| words(&format!("XGROUP CREATE events {n} 0 MKSTREAM"))));
+    let key = format!("events:{groups}");
+    producer.call_all((0..groups).map(|n| words(&format!("XGROUP CREATE {key} {n} 0 MKSTREAM"))));
     load.clients(101, |client, number| {
-        match number {
-            ..50 => client
-                .send(&words(&format!("XREADGROUP GROUP {number} a BLOCK 0 STREAMS events >"))),
-            50..100 => client.send(&words("XREAD BLOCK 0 STREAMS events 0")),
-            _ => {
-                load.dawdle();
-                return drop(
-                    client.call(&[words("XADD events 1-1 f"), vec![value.to_vec()]].concat()),
-                );
-            }
+        if number == 100 {
+            load.dawdle();
+            return drop(client.call(&[b"XADD", key.as_bytes(), b"1-1", b"f", value]));
         }
-        assert_eq!(client.success().bytes, "events1-1f".len() + value.len());
+        let read = match number < groups {
+            true => format!("XREADGROUP GROUP {number} a BLOCK 0 STREAMS {key} >"),
+            false => format!("XREAD BLOCK 0 STREAMS {key} 0"),
+        };
+        assert_eq!(client.call(&words(&read)).bytes, key.len() + "1-1f".len() + value.len());
     });
-    producer.call(&["DEL", "events"]);
+    producer.call(&["DEL", &key]);
+}
+
+fn new_groups(load: &Load) {
+    let (mut producer, size) = (load.ports.connect(0), load.scaled(100_000));
+    let add =
+        |n| [words(&format!("XADD history {n}-0 job")), vec![load.bytes[n..][..size].to_vec()]];
+    producer.call_all((1..=100).map(|n| add(n).concat()));
+    load.clients(60, |client, number| {
+        let create = format!("XGROUP CREATE history {number} {}", number % 10);
+        let read = format!("XREADGROUP GROUP {number} a STREAMS history >");
+        client.send_all([words(&create), words(&read)]);
+        load.dawdle();
+        client.success();
+        assert_eq!(client.success().bytes / size, 100 - number % 10);
+    });
+    producer.call(&["DEL", "history"]);
+}
+
+fn places(load: &Load) {
+    let (mut producer, size) = (load.ports.connect(0), load.scaled(100_000));
+    let add =
+        |n| [words(&format!("GEOADD places 0.{n:03} 0")), vec![load.bytes[n..][..size].to_vec()]];
+    producer.call_all((0..100).map(|n| add(n).concat()));
+    load.clients(60, |client, number| {
+        client.send(&words(&format!("GEORADIUS places 0.{number:03} 0 100 km ASC WITHDIST")));
+        load.dawdle();
+        assert_eq!(client.success().bytes / size, 100);
+    });
+    producer.call(&["DEL", "places"]);
 }
 
 fn flood(load: &Load) {

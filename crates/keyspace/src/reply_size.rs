@@ -4,15 +4,18 @@ use crate::access::View;
 use crate::command::{Args, Flags, Run};
 use crate::keyspace::{Call, Keyspace};
 use crate::locks::Locks;
-use crate::room::{Lack, QUICK_BYTES, Room, Taken};
+use crate::room::{Lack, Room, Taken};
 
 /// A smaller key counts with its size, instead of being read.
 const UNREAD_BYTES_MAX: usize = 512;
 
+/// The same for one whose reply cannot be told in a moment.
+const SMALL_BYTES_MAX: usize = 16 << 10;
+
 impl Keyspace {
     /// About the size of the reply to a read, or to a command that [copies data](crate::command::DataCopy), if it ran
-    /// now. That takes no more than a moment, and no client notices.
-    pub fn reply_bytes(&self, call: &Call<'_>) -> usize {
+    /// now. No client notices. `None`: that takes more than a moment, or the command [exposes](Flags::EXPOSES) much.
+    pub fn reply_bytes(&self, call: &Call<'_>) -> Option<usize> {
         let (calls, spec) = (std::slice::from_ref(call), &call.command.spec);
         // With random numbers, it counts no lookups.
         let mut view = View::new(self, Locks::take(self, calls), self.last_now_ms(), Some(1));
@@ -22,31 +25,35 @@ impl Keyspace {
         let _ = spec.key_indexes(call.args, &mut |index| {
             bytes += view.peek(call.args[index]).map_or(0, |found| found.packed().heap_bytes());
         });
-        if bytes <= UNREAD_BYTES_MAX && !spec.flags.has(Flags::KEYLESS_DATA) {
-            return bytes;
+        let has_keys = !spec.flags.has(Flags::KEYLESS_DATA);
+        if has_keys && bytes <= UNREAD_BYTES_MAX {
+            return Some(bytes);
         }
         view.taken = Taken::without_sharing(&Room::QUICK);
-        match spec.copy {
+        let measured = match spec.copy {
             Some(copy) => (copy.bytes)(&view, call.args),
             None => view.bytes_of_read(call),
-        }
+        };
+        measured.or((has_keys && bytes <= SMALL_BYTES_MAX).then_some(bytes))
     }
 }
 
 impl View<'_> {
     /// The size of the reply to the read with this name and these arguments, whose keys are locked.
-    pub(crate) fn bytes_like(&self, name: &[u8], first: Args<'_>, rest: Args<'_>) -> usize {
+    pub(crate) fn bytes_like(&self, name: &[u8], first: Args<'_>, rest: Args<'_>) -> Option<usize> {
         let args = [&[name], first, rest].concat();
         let command = crate::lookup(&args).filter(|command| command.spec.accepts(args.len()));
-        command.map_or(0, |command| self.bytes_of_read(&Call { command, args: &args, db: 0 }))
+        command.map_or(Some(0), |command| self.bytes_of_read(&Call { command, args: &args, db: 0 }))
     }
 
-    fn bytes_of_read(&self, call: &Call<'_>) -> usize {
-        let Run::Read(run) = call.command.run.attempt() else { return 0 };
+    fn bytes_of_read(&self, call: &Call<'_>) -> Option<usize> {
+        let Run::Read(run) = call.command.run.attempt() else { return None };
         let size = self.has_room_for(call).then(|| run(self, call.args).size().bytes());
-        self.taken.lack().map_or(size.unwrap_or(0), |lack| match lack {
-            Lack::Time(_) => QUICK_BYTES,
-            Lack::Work(bytes) | Lack::Reply(bytes) => bytes,
-        })
+        match self.taken.lack() {
+            None => size,
+            Some(Lack::Reply(bytes)) => Some(bytes),
+            Some(Lack::Work(bytes)) if call.command.spec.flags.has(Flags::COPIES) => Some(bytes),
+            Some(Lack::Work(_) | Lack::Time(_)) => None,
+        }
     }
 }

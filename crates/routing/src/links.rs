@@ -607,9 +607,13 @@ impl InFlight {
             self.sends_keepalives = true;
             return;
         } else if response.is_part {
-            if self.link_requests.contains_key(&response.id) {
-                self.parts.entry(response.id).or_default().add(&response, memory);
+            let Some(request) = self.link_requests.get(&response.id) else { return };
+            if let LinkRequest::Segment { segment, .. } = request
+                && let Some(blocking) = segment.request.blocking()
+            {
+                blocking.ticket.set_blocked(false);
             }
+            self.parts.entry(response.id).or_default().add(&response, memory);
             return;
         }
         let (outcome, parts) = (outcome_of(&response), self.take_parts(response.id));

@@ -9,7 +9,7 @@ use base::random::random_u64;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use keyspace::{ELEMENT_BYTES, lookup};
-use memory::{Account, NoRoom, SMALL_BYTES_MAX};
+use memory::{Account, NoRoom};
 use raft::{PAYLOAD_BYTES_MAX, ProposeError};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout};
@@ -39,7 +39,8 @@ impl Shard {
         let (bytes, reply_bytes) = (segment.request.writes.bytes(), segment.reply_bytes);
         // A follower holds an entry as it has arrived, and again in its data. It builds a reply, and encodes it.
         let bytes_max = (self.keyspace.followers_spare_bytes() / 2).max(MOVED_BYTES_MIN);
-        if bytes > bytes_max || reply_bytes > bytes_max.max(SMALL_BYTES_MAX) {
+        // A full one reports nothing to spare, but has the share for work, so that its queues can be drained.
+        if bytes > bytes_max || reply_bytes > bytes_max.max(self.memory.last_plan().work_bytes) {
             segment.response.outcome = Outcome::NoMemory;
             return false;
         }

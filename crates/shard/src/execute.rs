@@ -24,8 +24,8 @@ use crate::propose::MOVED_BYTES_MIN;
 use crate::reading::ReadResult;
 use crate::receipts::Expectation;
 use crate::request::{
-    Admission, BlockedNote, Deliveries, Ending, FREE_ROOM_BYTES, Hangups, Outcome, Receipt,
-    Replies, Request, Segment, SegmentReceiver, Ticket, UnknownCause,
+    Admission, BlockedNote, Deliveries, Ending, FREE_ROOM_BYTES, Hangups, Measured, Outcome,
+    Receipt, Replies, Request, Segment, SegmentReceiver, Ticket, UnknownCause,
 };
 use crate::shard::Shard;
 use crate::slots::SlotState;
@@ -249,10 +249,11 @@ impl Shard {
     #[inline]
     async fn write_once(&self, sink: &impl ReplySink, mut segment: Box<Segment>) -> Box<Segment> {
         debug_assert!(!segment.response.outcome.may_have_run(), "a write is proposed once");
-        let Some(reply_bytes) = segment.request.measure(&self.keyspace, &mut segment.response)
-        else {
-            return segment;
-        };
+        let mut measured = segment.request.measure(&self.keyspace, &mut segment.response);
+        if measured == Measured::Unknown {
+            (segment, measured) = Box::pin(self.rehearse(|| sink.has_hung_up(), segment)).await;
+        }
+        let Measured::Fits(reply_bytes) = measured else { return segment };
         segment.reply_bytes = reply_bytes;
         let is_large =
             WriteWindow::concerns(&segment.request) || reply_bytes >= LONG_REPLY_BYTES_MIN;
@@ -278,7 +279,7 @@ impl Shard {
         mut segment: Box<Segment>,
     ) -> Box<Segment> {
         // The added record must not count for the pieces of a pipeline.
-        if segment.request.measure(&self.keyspace, &mut segment.response).is_none() {
+        if segment.request.measure(&self.keyspace, &mut segment.response) == Measured::Exceeds {
             return segment;
         }
         let may_divide = std::mem::take(&mut segment.request.may_divide);

@@ -54,6 +54,7 @@
 //! | whether a quorum answers | `propose::quorum`; `request::hangups` has disconnected clients (decision 0020) |
 //! | expiry and eviction | `upkeep::expiry` and `eviction`, through the log; `apply::pacing` keeps the memory |
 //! | memory | `request::room` limits replies, and `replica_memory` follows the budget (decision 0051) |
+//! | long replies of writes | `request::room` and `rehearsal` measure them, and `admit_large` lets in a few at a time |
 //! | large values | `large_writes` and `admit_large` let small writes pass them |
 //! | search | `upkeep::indexes` keeps the indexes current, and their graphs on disk (decision 0049) |
 //! | the time | `clock` (decision 0034) |
@@ -103,6 +104,7 @@ mod propose;
 mod psync;
 mod reading;
 mod receipts;
+mod rehearsal;
 mod replay;
 mod replica_lag;
 mod replica_memory;

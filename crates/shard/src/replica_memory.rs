@@ -17,7 +17,7 @@ const INDEX_EXCESS_BYTES_MIN: usize = 8 << 20;
 /// No index fails while its shard is smaller. The log may create it again after `maxmemory` was lowered.
 const UNLIMITED_BYTES_MAX: usize = 8 << 20;
 
-/// The replies that a replica keeps for other nodes may take this share of the spare memory, and what work may in any case.
+/// The replies that a replica keeps for other nodes may take this share of the spare memory, or as much as work.
 const KEPT_REPLIES_ONE_IN: usize = 2;
 
 /// See the module's documentation.

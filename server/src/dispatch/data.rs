@@ -42,7 +42,7 @@ impl Dispatch {
         let request = &mut self.segment.request;
         match run {
             Run::Read(_) => request.read(db, args, silent),
-            Run::Write(_) => request.write_known(db, args, silent, command.spec.copies_data(args)),
+            Run::Write(_) => request.write_known(db, args, silent, command.spec.is_measured(args)),
             Run::Draft(_) => request.script(db, args, silent, RunAs(self.session.script_user())),
             Run::Container(_) | Run::Block(_) => {
                 unreachable!("containers are refused, and `attempt` returns no blocking command")

@@ -107,6 +107,15 @@ impl PartDraft {
         if wanted > 0 { Err("replies that are too long") } else { Ok(()) }
     }
 
+    /// Runs a command only for the size of its reply, or for what a read needs that exceeds the memory for a draft.
+    pub fn reply_bytes(&mut self, call: &Call<'_>) -> usize {
+        self.draft.read_bytes_max = self.base.draft_bytes_max();
+        let mut bytes = 0;
+        // What is no part has a short reply.
+        let _ = self.call(call.db, call.args, &mut |reply| bytes = reply.size().bytes());
+        bytes.max(std::mem::take(&mut self.draft.wanted_bytes))
+    }
+
     /// Lets [`PartDraft::run`] fail if its buffer would exceed about this size, until the draft begins again.
     pub fn limit_replies(&mut self, bytes_max: usize) {
         self.replies_bytes_max = bytes_max;

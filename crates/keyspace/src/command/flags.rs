@@ -106,6 +106,9 @@ impl Flags {
     pub const COUNTS: Flags = Flags(1 << 44);
     /// Not in Redis: its connection may keep its arguments (SUBSCRIBE, WATCH).
     pub const KEEPS_NAMES: Flags = Flags(1 << 45);
+    /// Not in Redis: lets later commands return stored data that they could not before, and needs no memory for that
+    /// (RENAME, XGROUP CREATE).
+    pub const EXPOSES: Flags = Flags(1 << 46);
 
     /// The union of both.
     pub const fn and(self, other: Flags) -> Flags {

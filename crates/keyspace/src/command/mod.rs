@@ -93,13 +93,13 @@ pub struct Due {
 pub struct DataCopy {
     /// Whether it does so with these arguments.
     pub applies: fn(Args<'_>) -> bool,
-    /// About the size of the reply, found in a moment.
-    pub bytes: fn(&View<'_>, Args<'_>) -> usize,
+    /// About the size of the reply, found in a moment; `None`: it has to run for that.
+    pub bytes: fn(&View<'_>, Args<'_>) -> Option<usize>,
 }
 
 impl DataCopy {
     /// For a command that always does.
-    pub(crate) const fn of(bytes: fn(&View<'_>, Args<'_>) -> usize) -> DataCopy {
+    pub(crate) const fn of(bytes: fn(&View<'_>, Args<'_>) -> Option<usize>) -> DataCopy {
         DataCopy { applies: |_| true, bytes }
     }
 }

@@ -212,6 +212,12 @@ impl Spec {
         level < base::level::MAX && self.level(args) > level
     }
 
+    /// Whether a request with this write may have long replies, and so is measured before the log.
+    #[inline]
+    pub fn is_measured(&self, args: Args<'_>) -> bool {
+        self.flags.has(Flags::EXPOSES) || self.copies_data(args)
+    }
+
     /// Whether it has a [`DataCopy`] with these arguments.
     #[inline]
     pub fn copies_data(&self, args: Args<'_>) -> bool {

@@ -27,7 +27,11 @@ pub(super) const COPY: Command = Command {
         summary: "Copies the value and the TTL of a key to another key.",
         arity: -3,
         keys: Keys::FIRST_TWO,
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::OTHER_DB).and(Flags::EXPANDS),
+        flags: Flags::WRITE
+            .and(Flags::DENYOOM)
+            .and(Flags::OTHER_DB)
+            .and(Flags::EXPANDS)
+            .and(Flags::EXPOSES),
         args: &[
             Arg::key("source"),
             Arg::key("destination"),
@@ -142,7 +146,11 @@ pub(super) const MOVE: Command = Command {
         summary: "Moves a key to another database.",
         arity: 3,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST).and(Flags::OTHER_DB).and(Flags::MOVES_KEY),
+        flags: Flags::WRITE
+            .and(Flags::FAST)
+            .and(Flags::OTHER_DB)
+            .and(Flags::MOVES_KEY)
+            .and(Flags::EXPOSES),
         args: &[Arg::key("key"), Arg::new("db", ArgKind::Integer)],
         events: Events::changed(notify_move),
         refused_in_cluster: Some(refused_move),
@@ -175,7 +183,7 @@ pub(super) const RENAME: Command = Command {
         summary: "Renames a key, and replaces the one that has the new name.",
         arity: 3,
         keys: Keys::FIRST_TWO,
-        flags: Flags::WRITE.and(Flags::MOVES_KEY),
+        flags: Flags::WRITE.and(Flags::MOVES_KEY).and(Flags::EXPOSES),
         args: RENAME_ARGS,
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Overwrites]),
         events: Events::changed(notify_rename),
@@ -202,7 +210,7 @@ pub(super) const RENAMENX: Command = Command {
         summary: "Renames a key if no key has the new name.",
         arity: 3,
         keys: Keys::FIRST_TWO,
-        flags: Flags::WRITE.and(Flags::FAST).and(Flags::MOVES_KEY),
+        flags: Flags::WRITE.and(Flags::FAST).and(Flags::MOVES_KEY).and(Flags::EXPOSES),
         args: RENAME_ARGS,
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Creates]),
         events: Events::changed(notify_rename),

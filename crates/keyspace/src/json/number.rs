@@ -8,7 +8,9 @@ use super::print::{self, Printer};
 use super::{JSON, KEY, PATH, parse};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply};
-use crate::command::{AccessRule, Arg, ArgKind, Args, Command, Flags, KeyAccess, Run, Spec};
+use crate::command::{
+    AccessRule, Arg, ArgKind, Args, Command, DataCopy, Flags, KeyAccess, Run, Spec,
+};
 use crate::events::{Class, Events};
 use crate::psync::Repeat;
 
@@ -23,10 +25,15 @@ pub(super) const NUMINCRBY: Command = Command {
         args: &[KEY, PATH, Arg::new("value", ArgKind::Double)],
         access: AccessRule::All(KeyAccess::Modifies),
         events: Events::change(Class::Module, |_| "json.numincrby"),
+        copy: Some(DataCopy { applies: |args| may_select_several(args[2]), bytes: |_, _| None }),
         ..JSON
     },
     run: Run::Write(|txn, args| into_reply(calculate(txn, args, Operation::Add))),
 };
+
+fn may_select_several(path: &[u8]) -> bool {
+    path.iter().any(|byte| b"*?:,".contains(byte)) || path.windows(2).any(|pair| pair == b"..")
+}
 
 pub(super) const NUMMULTBY: Command = Command {
     spec: Spec {

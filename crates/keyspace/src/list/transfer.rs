@@ -23,11 +23,16 @@ pub(super) const BLOCKING_FLAGS: Flags = FLAGS.and(Flags::BLOCKING);
 
 const FROM_RIGHT: DataCopy = DataCopy::of(|view, args| moved_bytes(view, args[1], End::Right, 1));
 const FROM_NAMED_END: DataCopy = DataCopy::of(|view, args| {
-    End::named(args[3]).map_or(0, |from| moved_bytes(view, args[1], from, 1))
+    End::named(args[3]).map_or(Some(0), |from| moved_bytes(view, args[1], from, 1))
 });
 
 /// About the size of the reply with so many elements from one end of a list.
-pub(super) fn moved_bytes(view: &View<'_>, source: &[u8], from: End, count: usize) -> usize {
+pub(super) fn moved_bytes(
+    view: &View<'_>,
+    source: &[u8],
+    from: End,
+    count: usize,
+) -> Option<usize> {
     let last = i64::try_from(count).unwrap_or(i64::MAX) - 1;
     let range = if from == End::Left { [0, last] } else { [-1 - last, -1] };
     let [start, stop] = range.map(|index| index.to_string());

@@ -100,9 +100,9 @@ fn blmovem(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     Ok(request.attempt(txn)?.map_or(Reply::NullArray, Reply::Array))
 }
 
-fn reply_bytes(view: &View<'_>, args: Args<'_>, how_many: Args<'_>) -> usize {
+fn reply_bytes(view: &View<'_>, args: Args<'_>, how_many: Args<'_>) -> Option<usize> {
     MoveRequest::read(args, how_many)
-        .map_or(0, |it| moved_bytes(view, it.source, it.from, it.count))
+        .map_or(Some(0), |it| moved_bytes(view, it.source, it.from, it.count))
 }
 
 /// A push and a pop of the elements that were moved, since older followers lack both commands. The push is first, so

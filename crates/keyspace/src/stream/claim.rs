@@ -370,18 +370,21 @@ fn returns_entries(args: Args<'_>) -> bool {
     !args[6..].iter().any(|option| is(option, "JUSTID"))
 }
 
-fn claimed_bytes(view: &View<'_>, args: Args<'_>) -> usize {
+fn claimed_bytes(view: &View<'_>, args: Args<'_>) -> Option<usize> {
     let ids = args[5..].iter().map_while(|id| id::parse(id).ok());
-    require_group(view, args).map_or(0, |(_, log)| reply_size::of_ids(log, ids))
+    require_group(view, args).map_or(Some(0), |(_, log)| reply_size::of_ids(log, ids))
 }
 
-fn autoclaimed_bytes(view: &View<'_>, args: Args<'_>) -> usize {
-    let bytes = || {
-        let (idle_ms_min, start) = (idle_time(args[4], "")?, id::parse_start(args[5])?);
-        let ((count, _), (group, log)) = (autoclaim_options(args)?, require_group(view, args)?);
-        let checked = group.pending_from(start).take((count * ATTEMPTS) as usize);
-        let idle = checked.filter(|(_, it)| it.has_waited(idle_ms_min, view.now_ms()));
-        Ok(reply_size::of_ids(log, idle.map(|(id, _)| id).take(count as usize)))
+fn autoclaimed_bytes(view: &View<'_>, args: Args<'_>) -> Option<usize> {
+    let (Ok(idle_ms_min), Ok(start), Ok((count, _)), Ok((group, log))) = (
+        idle_time(args[4], "XAUTOCLAIM"),
+        id::parse_start(args[5]),
+        autoclaim_options(args),
+        require_group(view, args),
+    ) else {
+        return Some(0);
     };
-    bytes().unwrap_or_else(|_: Reply<'_>| 0)
+    let checked = group.pending_from(start).take((count * ATTEMPTS) as usize);
+    let idle = checked.filter(|(_, it)| it.has_waited(idle_ms_min, view.now_ms()));
+    reply_size::of_ids(log, idle.map(|(id, _)| id).take(count as usize))
 }

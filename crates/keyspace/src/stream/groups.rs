@@ -48,7 +48,7 @@ const CREATE: Command = Command {
         summary: "Creates a consumer group.",
         arity: -5,
         keys: Keys::AFTER_SUBCOMMAND,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPOSES),
         args: &[
             Arg::key("key"),
             GROUP,
@@ -168,7 +168,7 @@ const SETID: Command = Command {
         summary: "Sets the last delivered id of a consumer group.",
         arity: -5,
         keys: Keys::AFTER_SUBCOMMAND,
-        flags: Flags::WRITE,
+        flags: Flags::WRITE.and(Flags::EXPOSES),
         args: &[Arg::key("key"), GROUP, ID, ENTRIES_READ],
         access: AccessRule::All(KeyAccess::Updates),
         events: Events::always(|notifier, reply| {

@@ -15,42 +15,42 @@ use crate::command::Args;
 const ENTRY_BYTES: usize = 24;
 const FIELD_BYTES: usize = 12;
 
-/// So many entries are looked up by their ids. The others count as their average.
+/// So many entries are looked up by their ids in a moment.
 const LOOKED_UP_MAX: usize = 256;
 
 /// For XREAD and XREADGROUP. A stream that is named again adds no more than a command's budget.
-pub(super) fn of_read(view: &View<'_>, args: Args<'_>) -> usize {
-    let Ok(request) = Request::read(args, view.now_ms()) else { return 0 };
+pub(super) fn of_read(view: &View<'_>, args: Args<'_>) -> Option<usize> {
+    let Ok(request) = Request::read(args, view.now_ms()) else { return Some(0) };
     let (has_repeats, mut named) = (request.repeats_key(), BTreeSet::new());
     let streams = request.streams().filter(|(key, _)| !has_repeats || named.insert(*key));
-    let of_stream = |(key, id)| {
-        let stream = view.peek(key)?.data::<Stream>().ok()?;
-        of_stream(&request, stream, id, view.now_ms())
-    };
-    streams.filter_map(of_stream).sum()
+    let streams =
+        streams.filter_map(|(key, id)| Some((view.peek(key)?.data::<Stream>().ok()?, id)));
+    streams.map(|(stream, id)| of_stream(&request, stream, id, view.now_ms())).sum()
 }
 
 fn of_stream(request: &Request<'_>, stream: &Stream, id: &[u8], now_ms: u64) -> Option<usize> {
     let (log, (count_max, bytes_max)) = (&stream.log, request.budget.left());
-    let count = request.count.min(count_max);
-    let after = |last: Id| last.next().map_or(0, |start| of_range(log, start, count, bytes_max));
+    let (count, start) = (request.count.min(count_max), id::parse(id).ok().and_then(Id::next));
+    let from = |start: Option<Id>| start.map_or(0, |start| of_range(log, start, count, bytes_max));
     let Some([group, consumer]) = request.reader else {
-        return Some(match id {
-            b"+" => of_ids(log, log.last_live_id().into_iter()),
-            id => after(id::parse(id).ok()?),
-        });
+        return if id == b"+" {
+            of_ids(log, log.last_live_id().into_iter())
+        } else {
+            Some(from(start))
+        };
     };
-    let group = stream.groups.get(group)?;
-    if let Some(start) = id::parse(id).ok().and_then(Id::next) {
-        let pending = group.pending_of(group.consumer(group.number(consumer)?), start);
-        return Some(of_ids(log, pending.map(|(id, _)| id).take(count)).min(bytes_max));
+    let Some(group) = stream.groups.get(group) else { return Some(0) };
+    if let Some(start) = start {
+        let own = group.number(consumer).map(|number| group.consumer(number));
+        let pending = own.into_iter().flat_map(|own| group.pending_of(own, start));
+        return Some(of_ids(log, pending.map(|(id, _)| id).take(count))?.min(bytes_max));
     }
-    let claimed = request.claim_idle_ms.map_or(0, |idle_ms_min| {
+    let claimed = request.claim_idle_ms.map_or(Some(0), |idle_ms_min| {
         let is_idle =
             |id: &Id| group.pending(*id).is_some_and(|it| it.has_waited(idle_ms_min, now_ms));
-        of_ids(log, group.claim_order().ids().take_while(is_idle).take(count)).min(bytes_max)
-    });
-    Some(claimed + after(group.progress.last_id))
+        of_ids(log, group.claim_order().ids().take_while(is_idle).take(count))
+    })?;
+    Some(claimed.min(bytes_max) + from(group.progress.last_id.next()))
 }
 
 /// For so many entries from an id on, up to the one that reaches `bytes_max`. Whole nodes count with their size.
@@ -76,12 +76,12 @@ fn of_range(log: &Log, start: Id, mut count: usize, bytes_max: usize) -> usize {
     bytes.min(most)
 }
 
-/// For the entries with these ids.
-pub(super) fn of_ids(log: &Log, mut ids: impl Iterator<Item = Id>) -> usize {
+/// For the entries with these ids, unless they are too many.
+pub(super) fn of_ids(log: &Log, mut ids: impl Iterator<Item = Id>) -> Option<usize> {
     let looked_up = if log.is_plain() { LOOKED_UP_MAX } else { 1 };
     let entries = ids.by_ref().take(looked_up).filter_map(|id| log.get(id));
     let bytes: usize = entries.map(|entry| of_entry(&entry)).sum();
-    (bytes / looked_up).saturating_mul(ids.count()).saturating_add(bytes).min(most_bytes(log))
+    ids.next().is_none().then(|| bytes.min(most_bytes(log)))
 }
 
 fn of_entry(entry: &Entry<'_>) -> usize {

@@ -1,6 +1,7 @@
 //! The size of a reply is known before a command runs that returns data and leaves them stored.
 
-use keyspace::{Call, lookup};
+use keyspace::across::PartDraft;
+use keyspace::{Call, Clock, lookup};
 use resp::Protocol;
 
 use crate::world::World;
@@ -18,7 +19,8 @@ fn world() -> World {
     for line in [&format!("set k {long}"), &format!("lpush l {long}"), "xgroup create s g 0"] {
         world.words(line);
     }
-    world.words("xreadgroup group g a count 200 streams s >");
+    world.words(&format!("json.set j $ [{}1]", "123456789,".repeat(10_000)));
+    world.words("xreadgroup group g a count 400 streams s >");
     world
 }
 
@@ -38,6 +40,8 @@ fn it_is_about_that_of_the_reply() {
         "blmovem l m right left 0 count 5 bulk",
         "georadius g 10 1 5 km",
         "georadiusbymember g place:1 5 km",
+        "georadius g 10 1 5000 km withdist withcoord withhash",
+        "json.numincrby j $[*] 1",
         "xread block 0 streams s 0",
         "xread count 149 block 0 streams s 0",
         "xread count 1 block 0 streams s 149",
@@ -52,6 +56,7 @@ fn it_is_about_that_of_the_reply() {
         "xreadgroup group g b claim 0 streams s >",
         "xreadgroup group g b claim 1000 count 10 streams s >",
         "xclaim s g b 0 1 150",
+        "xautoclaim s g b 0 0 count 1000",
         "xautoclaim s g b 0 100",
         "xautoclaim s g b 1000 100",
     ] {
@@ -60,10 +65,18 @@ fn it_is_about_that_of_the_reply() {
         let command = lookup(&args).unwrap();
         assert!(command.spec.copies_data(&args), "{line}");
         world.words("set now 1");
-        let expected = world.keyspace.reply_bytes(&Call { command, args: &args, db: 0 });
+        let call = Call { command, args: &args, db: 0 };
+        let expected = world.keyspace.reply_bytes(&call).unwrap_or_else(|| {
+            let mut draft = PartDraft::new(world.keyspace.clone());
+            draft.begin(Clock { now_ms: world.now_ms, seed: 1 }, None);
+            draft.reply_bytes(&call)
+        });
         let mut encoded = bytes::BytesMut::new();
-        world.run(&args).encode(Protocol::Resp2, &mut encoded);
-        let is_close = expected.abs_diff(encoded.len()) <= 4_096 + encoded.len() / 4;
+        let reply = world.run(&args);
+        reply.encode(Protocol::Resp2, &mut encoded);
+        // Numbers count with their longest form, as they do for reads.
+        let is_close = expected == reply.size().bytes()
+            || expected.abs_diff(encoded.len()) <= 4_096 + encoded.len() / 4;
         assert!(is_close, "{line}: {expected} bytes were expected, and it has {}", encoded.len());
     }
 }

@@ -1,17 +1,44 @@
 //! Runs blocking commands: once when they arrive, and again for each waiter that `serving` chooses.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use keyspace::Call;
 use keyspace::entry::Record;
+use memory::Memory;
 use metrics::{Meter, Timed, report};
 use raft::Unreadable;
-use resp::{ArgVec, Reply};
+use resp::{ArgVec, Protocol, Reply};
 
 use super::applying::{Applying, Disposition};
 use super::serving::{AttemptResult, Waiter};
 use crate::interpreter::known_command;
 use crate::request::{Outcome, Replies, Request, Response};
+
+/// The long replies to reads, for the equal ones that wait for the same key. No waiter changes the entries of a stream.
+#[derive(Default)]
+struct SharedReplies<'a>(Vec<(ArgVec<'a>, Protocol, Replies)>);
+
+impl<'a> SharedReplies<'a> {
+    fn encode(
+        &mut self,
+        waiter: &Waiter<'a>,
+        reply: &Reply<'_>,
+        protocol: Protocol,
+        memory: &Arc<Memory>,
+    ) -> Replies {
+        if let Some((.., equal)) = self.0.iter().find(|it| it.1 == protocol && it.0 == waiter.args)
+        {
+            return equal.clone();
+        }
+        let mut out = Replies::default();
+        out.put(reply, protocol, memory);
+        if !out.is_in_one_buffer() && !waiter.command.run.writes() {
+            self.0.push((waiter.args.clone(), protocol, out.clone()));
+        }
+        out
+    }
+}
 
 impl<'a> Applying<'a> {
     /// Runs the one command of a request that may block.
@@ -58,7 +85,8 @@ impl<'a> Applying<'a> {
         while let Some(serving) = &mut self.changes.serving
             && let Some((db, key)) = serving.next_changed()
         {
-            let mut kind = self.machine.keyspace.kind(db, &key);
+            let (mut kind, mut shared) =
+                (self.machine.keyspace.kind(db, &key), SharedReplies::default());
             for id in serving.waiters_for(db, &key, kind) {
                 let serving = self.changes.serving.as_mut().expect("it was checked just above");
                 let Some(waiter) = serving.take(id, kind) else { continue };
@@ -66,7 +94,7 @@ impl<'a> Applying<'a> {
                 if let Some(meter) = &mut meter {
                     meter.pause();
                 }
-                if self.attempt(id, waiter)? {
+                if self.attempt(id, waiter, &mut shared)? {
                     kind = self.machine.keyspace.kind(db, &key);
                 }
             }
@@ -75,7 +103,12 @@ impl<'a> Applying<'a> {
     }
 
     /// Runs a waiter's command; returns whether it was served.
-    fn attempt(&mut self, id: u64, waiter: Waiter<'a>) -> Result<bool, Unreadable> {
+    fn attempt(
+        &mut self,
+        id: u64,
+        waiter: Waiter<'a>,
+        shared: &mut SharedReplies<'a>,
+    ) -> Result<bool, Unreadable> {
         let forwarded = self.forwarded_waiters.get(&id).copied();
         let protocol = match forwarded {
             Some(request) => self.encoding(request),
@@ -94,7 +127,7 @@ impl<'a> Applying<'a> {
         let ran = machine.write(self.term, &[call], self.clock, changes, &mut |reply| {
             result = waiter.classify(&reply);
             if let Some(protocol) = protocol {
-                out.put(&reply, protocol, &machine.memory);
+                out = shared.encode(&waiter, &reply, protocol, &machine.memory);
                 error = if let Reply::Error(text) = reply { Some(text.into_owned()) } else { None };
             }
         });

@@ -5,7 +5,7 @@
 //! its bytes in the entry. One that is left out is found when the entry was applied
 //! (`Blocked::update_ready_key`) and served by the next entry. So only commands that can add data
 //! are considered, and at most as many pops are listed as elements may arrive. The same
-//! holds for the readers of each consumer group. Some are also limited by their replies (`long_replies`).
+//! holds for the readers of each consumer group. Those with a backlog are also limited by it (`backlogs`).
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
@@ -13,7 +13,7 @@ use keyspace::command::{Flags, Group};
 use keyspace::entry::{EntryWriter, Record};
 use keyspace::{Args, Command, Run};
 
-use super::long_replies::{ENTRY_BYTES_MAX, SHORT_BYTES_MAX};
+use super::backlogs::ENTRY_BYTES_MAX;
 use super::{KeyFilter, Keys, Registry, Wanted};
 use crate::request::Receipt;
 use crate::witness;
@@ -60,10 +60,7 @@ impl Registry {
             plan.note_records(records);
         }
         plan.list_noted();
-        let (waiters, postponed) = (plan.chosen.into_iter().collect(), plan.postponed);
-        for (waiter, bytes) in postponed {
-            self.blocked.entry(waiter).and_modify(|blocked| blocked.reply_bytes = bytes);
-        }
+        let waiters = plan.chosen.into_iter().collect();
         let mut listed = Listed { waiters, ..Listed::default() };
         for ReadyKey { key, listed_up_to, is_listed } in ready_keys {
             if is_listed {
@@ -76,7 +73,7 @@ impl Registry {
         }
         for waiter in &listed.waiters {
             let blocked = self.blocked.get_mut(waiter).expect("only blocked commands are chosen");
-            blocked.reply_bytes = 0;
+            blocked.backlog_bytes = 0;
             let earlier = blocked.listed_in.replace(batch);
             debug_assert_eq!(earlier, None, "a waiter is listed in one entry at a time");
             writer.waiter(*waiter, &blocked.segment.request.writes);
@@ -118,8 +115,8 @@ struct ReadyKey {
 struct Additions {
     /// Upper limit of the elements that may be added.
     elements: usize,
-    /// Their size.
-    bytes: usize,
+    /// A whole key may arrive. The readers of a stream are then left to the next entry, which knows their backlogs.
+    is_whole: bool,
     /// Whether the key is in the queue of keys to process.
     queued: bool,
 }
@@ -132,10 +129,7 @@ struct Plan<'a> {
     queue: VecDeque<(u8, &'a [u8])>,
     chosen: BTreeSet<u64>,
     bytes: usize,
-    /// Of the chosen waiters with long replies.
-    reply_bytes: usize,
-    /// Those that have to wait for a later entry, with the sizes of their replies.
-    postponed: Vec<(u64, usize)>,
+    backlog_bytes: usize,
 }
 
 impl<'a> Plan<'a> {
@@ -147,8 +141,7 @@ impl<'a> Plan<'a> {
             queue: VecDeque::new(),
             chosen: BTreeSet::new(),
             bytes: 0,
-            reply_bytes: 0,
-            postponed: Vec::new(),
+            backlog_bytes: 0,
         }
     }
 
@@ -171,8 +164,7 @@ impl<'a> Plan<'a> {
             let first = waiters.iter().take(READY_KEY_WAITERS_MAX);
             // Stop at a waiter that another entry lists: it has to be served first if that entry
             // did not serve it.
-            let listed: Vec<u64> =
-                first.copied().take_while(|waiter| self.list(*waiter, 0)).collect();
+            let listed: Vec<u64> = first.copied().take_while(|waiter| self.list(*waiter)).collect();
             let all = listed.len() == waiters.len();
             let last = listed.last().copied();
             let listed_up_to = (!all).then_some(last.unwrap_or(*listed_up_to));
@@ -200,24 +192,20 @@ impl<'a> Plan<'a> {
         let Some(command) = keyspace::lookup(args) else { return };
         if let Run::Block(_) = command.run {
             if let Some(key) = Keys::of(command, args).destination {
-                self.note_addition(db, key, (1, 0));
+                self.note_addition(db, key, 1);
             }
             return;
         }
         match adds(command, args) {
             Adds::Nothing => {}
             Adds::Everything => {
-                for waiter in self.registry.blocked.keys().take(WAITERS_MAX) {
-                    let is_reader = self.registry.blocked[waiter].wanted == Wanted::Stream;
-                    self.list(*waiter, if is_reader { ENTRY_BYTES_MAX } else { 0 });
+                let pops =
+                    self.registry.blocked.iter().filter(|(_, it)| it.wanted != Wanted::Stream);
+                for (waiter, _) in pops.take(WAITERS_MAX) {
+                    self.list(*waiter);
                 }
             }
             Adds::Keys(elements) => {
-                // The size of a whole collection is not known.
-                let bytes = match elements {
-                    WAITERS_MAX => ENTRY_BYTES_MAX,
-                    _ => args.iter().map(|arg| arg.len()).sum(),
-                };
                 let other_db = command.spec.flags.has(Flags::OTHER_DB);
                 let databases = match other_db {
                     true => 0..self.registry.queues.databases(),
@@ -225,21 +213,21 @@ impl<'a> Plan<'a> {
                 };
                 let _ = command.spec.key_indexes(args, &mut |index| {
                     for db in databases.clone() {
-                        self.note_addition(db, args[index], (elements, bytes));
+                        self.note_addition(db, args[index], elements);
                     }
                 });
             }
         }
     }
 
-    /// Notes that up to so many more elements and bytes may be added to a key.
-    fn note_addition(&mut self, db: u8, key: &'a [u8], (elements, bytes): (usize, usize)) {
+    /// Notes that up to `elements` more elements may be added to a key.
+    fn note_addition(&mut self, db: u8, key: &'a [u8], elements: usize) {
         if self.registry.queues.get(db, key).is_none() {
             return;
         }
         let additions = self.additions.entry((db, key)).or_default();
         additions.elements = additions.elements.saturating_add(elements);
-        additions.bytes += bytes;
+        additions.is_whole |= elements == WAITERS_MAX;
         if !std::mem::replace(&mut additions.queued, true) {
             self.queue.push_back((db, key));
         }
@@ -251,57 +239,49 @@ impl<'a> Plan<'a> {
         while let Some((db, key)) = self.queue.pop_front() {
             let additions = self.additions.get_mut(&(db, key)).expect("noted before");
             additions.queued = false;
-            let (elements, bytes) = (additions.elements, additions.bytes);
+            let Additions { elements, is_whole, .. } = *additions;
             let queue = registry.queues.get(db, key).expect("checked before");
-            for (_, waiters) in queue.groups() {
-                self.list_first(waiters, elements, bytes / elements.min(waiters.len()));
+            self.list_first(queue.waiters_wanting(Wanted::List), elements);
+            self.list_first(queue.waiters_wanting(Wanted::SortedSet), elements);
+            if is_whole {
+                continue;
             }
-            self.list_first(queue.waiters_wanting(Wanted::List), elements, bytes / elements);
-            self.list_first(queue.waiters_wanting(Wanted::SortedSet), elements, 0);
+            for (_, waiters) in queue.groups() {
+                self.list_first(waiters, elements);
+            }
             // One entry may serve all other stream reads.
-            self.list_first(queue.waiters_wanting(Wanted::Stream), usize::MAX, bytes);
+            self.list_first(queue.waiters_wanting(Wanted::Stream), usize::MAX);
         }
     }
 
-    /// Lists up to `count` waiters that no other entry lists, each of which may get so many of the added bytes.
-    fn list_first(&mut self, waiters: &BTreeSet<u64>, mut count: usize, bytes: usize) {
+    /// Lists up to `count` waiters that no other entry lists.
+    fn list_first(&mut self, waiters: &BTreeSet<u64>, mut count: usize) {
         for waiter in waiters {
             if count == 0 || self.is_full() {
                 break;
             }
-            let postponed = self.postponed.len();
-            count -= usize::from(self.list(*waiter, bytes));
-            // A pop must not pass a waiter that came first.
-            if self.postponed.len() > postponed
-                && self.registry.blocked[waiter].wanted == Wanted::List
-            {
-                break;
-            }
+            count -= usize::from(self.list(*waiter));
         }
     }
 
-    /// Lists a waiter; `false`: another entry in flight lists it, one of its keys is locked, or its reply would
-    /// be too long with the added bytes.
-    fn list(&mut self, waiter: u64, added_bytes: usize) -> bool {
+    /// Lists a waiter; `false`: another entry in flight lists it, one of its keys is locked, or this entry has
+    /// enough backlogs.
+    fn list(&mut self, waiter: u64) -> bool {
         let registry = self.registry;
         let blocked = &registry.blocked[&waiter];
         let mut keys = blocked.awaited.iter().chain(&blocked.destination);
         if blocked.listed_in.is_some() || keys.any(|key| (self.is_locked)(key)) {
             return false;
         }
-        let reply_bytes = blocked.reply_bytes + added_bytes;
-        if blocked.copies_data() && reply_bytes > SHORT_BYTES_MAX && !self.chosen.contains(&waiter)
-        {
-            if self.reply_bytes >= ENTRY_BYTES_MAX {
-                self.postponed.push((waiter, reply_bytes));
-                return false;
-            }
-            self.reply_bytes += reply_bytes;
+        let is_postponed = blocked.backlog_bytes > 0 && self.backlog_bytes >= ENTRY_BYTES_MAX;
+        if is_postponed && !self.chosen.contains(&waiter) {
+            return false;
         }
         if self.chosen.insert(waiter) {
+            self.backlog_bytes += blocked.backlog_bytes;
             self.bytes += blocked.segment.request.writes.bytes();
             if let Some(key) = &blocked.destination {
-                self.note_addition(blocked.db, key, (1, reply_bytes));
+                self.note_addition(blocked.db, key, 1);
             }
         }
         true

@@ -41,9 +41,9 @@ use crate::request::Deliveries;
 use crate::request::{BlockedNote, Blocking, Ending, Outcome, Segment, Ticket, UnknownCause};
 use base::unix_ms;
 
+mod backlogs;
 mod due;
 mod listing;
-mod long_replies;
 mod queues;
 
 pub(crate) use listing::Listed;
@@ -107,8 +107,8 @@ struct BlockedCommand {
     group: Option<Bytes>,
     /// It may find something although no key has changed.
     has_due_time: bool,
-    /// If it copies data: about what has arrived for it, and was left to a later entry.
-    reply_bytes: usize,
+    /// About the size of its backlog; 0: it has none.
+    backlog_bytes: usize,
     /// The batch in flight that lists it.
     listed_in: Option<u64>,
     /// Its deadline passed while it was listed.
@@ -599,7 +599,7 @@ impl BlockedCommand {
             wanted,
             group,
             has_due_time,
-            reply_bytes: 0,
+            backlog_bytes: 0,
             listed_in: None,
             timed_out: false,
             must_reroute: false,
@@ -613,7 +613,9 @@ impl BlockedCommand {
     /// The segment with its final outcome: an ending that the client or the node asked for comes
     /// first, then the timeout, then rerouting.
     fn ended(mut self, errors: &ErrorCounts) -> Box<Segment> {
-        let ending = self.blocking().ticket.ending().or(self.timed_out.then_some(Ending::TimedOut));
+        // One with a backlog is sent again, and finds it.
+        let times_out = self.timed_out && self.backlog_bytes == 0;
+        let ending = self.blocking().ticket.ending().or(times_out.then_some(Ending::TimedOut));
         match ending {
             Some(ending) => self.segment.end_wait(ending, errors),
             None => self.segment.response.outcome = Outcome::NotLeader,

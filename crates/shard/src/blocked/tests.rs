@@ -609,54 +609,76 @@ fn a_new_entry_lists_one_waiter_of_each_consumer_group() {
 }
 
 #[test]
-fn an_entry_lists_few_readers_with_long_replies_also_while_more_is_added() {
+fn all_readers_get_a_long_entry_before_the_next_command() {
     let mut shard = TestShard::new();
-    let mut readers = shard.run(&["xread block 0 streams s $"; 8]);
-    shard.run(&[&format!("xadd s * f {}", "x".repeat(3 << 20))]);
-    assert_eq!(answered(&mut readers), 3);
-    assert_eq!(shard.count_listed(&["xadd s * f v"]), [3, 2]);
+    let mut readers = group_readers(&mut shard, 4);
+    readers.extend(shard.run(&["xread block 0 streams s $"; 4]));
+    shard.run(&[&format!("xadd s * f {}", "x".repeat(9 << 20)), "del s"]);
+    assert!(texts(&mut readers).iter().all(|text| text.len() > 9 << 20));
+}
+
+fn group_readers(shard: &mut TestShard, count: usize) -> Vec<Client> {
+    let reader = |group| {
+        shard.run(&[&format!("xgroup create s {group} $ mkstream")]);
+        shard.run_one(&format!("xreadgroup group {group} me block 0 streams s >"))
+    };
+    (0..count).map(reader).collect()
+}
+
+/// Readers that block in the entry that then adds so much, and so are not listed in it.
+fn readers_with_backlog(shard: &mut TestShard, count: usize, bytes: usize) -> Vec<Client> {
+    let add = format!("xadd s * f {}", "x".repeat(bytes));
+    let mut readers =
+        shard.run(&[vec!["xread block 1000 streams s 0"; count], vec![&add]].concat());
+    readers.pop();
+    readers
+}
+
+#[test]
+fn an_entry_lists_few_readers_with_a_backlog_also_while_more_is_added() {
+    let mut shard = TestShard::new();
+    let mut readers = readers_with_backlog(&mut shard, 8, 3 << 20);
+    assert_eq!(shard.count_listed(&["xadd s * f v"]), [3, 3, 2]);
     assert_eq!(answered(&mut readers), 8);
     shard.expect_equal_replicas();
 }
 
 #[test]
-fn readers_with_long_replies_are_sent_again_while_memory_is_scarce() {
+fn a_stream_that_is_renamed_is_a_backlog() {
     let mut shard = TestShard::new();
-    let mut readers = shard.run(&["xread block 0 streams s $"; 5]);
+    shard.run(&[&format!("xadd t * f {}", "x".repeat(5 << 20))]);
+    let mut readers = shard.run(&["xread block 0 streams s 0"; 3]);
+    assert_eq!(shard.count_listed(&["rename t s"]), [0, 2, 1]);
+    assert_eq!(answered(&mut readers), 3);
+}
+
+#[test]
+fn a_reader_with_a_backlog_does_not_time_out() {
+    let mut shard = TestShard::new();
+    let mut readers = readers_with_backlog(&mut shard, 2, 9 << 20);
+    shard.run(&[]);
+    shard.leader.blocked.expire(Instant::now() + Duration::from_secs(2));
+    assert_eq!(readers[1].text(), "NotLeader");
+}
+
+#[test]
+fn readers_with_a_backlog_are_sent_again_while_memory_is_scarce() {
+    let mut shard = TestShard::new();
+    let mut readers = readers_with_backlog(&mut shard, 2, 3 << 20);
     shard.leader.keyspace.set_followers_memory(10 << 20);
-    shard.run(&[&format!("xadd s * f {}", "x".repeat(3 << 20))]);
     assert_eq!(shard.run_until_idle(), 0);
-    assert_eq!(texts(&mut readers[3..]), ["NotLeader"; 2]);
+    assert_eq!(texts(&mut readers), ["NotLeader"; 2]);
 }
 
 #[test]
-fn groups_with_long_replies_that_do_not_fit_into_the_next_entry_are_sent_again() {
+fn groups_with_a_backlog_that_do_not_fit_into_the_next_entry_are_sent_again() {
     let mut shard = TestShard::new();
-    let mut readers = Vec::from_iter((0..4).map(|group| {
-        shard.run(&[&format!("xgroup create s {group} $ mkstream")]);
-        shard.run_one(&format!("xreadgroup group {group} me block 0 streams s >"))
-    }));
-    assert_eq!(shard.count_listed(&[&format!("xadd s * f {}", "x".repeat(9 << 20))]), [1, 1]);
-    assert_eq!(texts(&mut readers[2..]), ["NotLeader"; 2]);
-}
-
-#[test]
-fn a_long_element_passes_few_moves_in_one_entry_and_no_pop_overtakes_them() {
-    let mut shard = TestShard::new();
-    let mut waiting = shard.run(&["blmove l l left right 0"; 5]);
-    waiting.push(shard.run_one("blpop l 0"));
-    assert_eq!(shard.count_listed(&[&format!("rpush l {}", "x".repeat(3 << 20))]), [3, 3]);
-    assert_eq!(answered(&mut waiting), 6);
-}
-
-#[test]
-fn a_flush_ends_the_wait_of_every_group() {
-    let mut shard = TestShard::new();
-    shard.run(&["xgroup create s g $ mkstream", "xgroup create s h $"]);
-    let of = |group: &str| format!("xreadgroup group {group} me block 0 streams s >");
-    let mut readers = shard.run(&[&of("g"), &of("g"), &of("h")]);
-    shard.count_listed(&["flushall"]);
-    assert!(texts(&mut readers).iter().all(|text| text.starts_with('-')));
+    shard.run(&[&format!("xadd s * f {}", "x".repeat(9 << 20))]);
+    let mut readers = group_readers(&mut shard, 3);
+    shard.run(&["xgroup setid s 0 0", "xgroup setid s 1 0", "xgroup setid s 2 0"]);
+    shard.leader.blocked.make_ready(0, b"s");
+    assert_eq!(shard.count_listed(&[]), [1]);
+    assert_eq!(texts(&mut readers[1..]), ["NotLeader"; 2]);
 }
 
 #[test]

@@ -157,7 +157,7 @@ impl Closer {
         }
         let is_closed = |key: &[u8]| preamble == Preamble::None || !is_open(slot_of(key));
         let filters = (&is_closed as _, &is_locked as _);
-        parts.blocked.measure_ready_waiters(&parts.keyspace, &parts.memory);
+        parts.blocked.measure_backlogs(&parts.keyspace, &parts.memory);
         let listed = parts.blocked.list_waiters(number, contents.writes(), filters, &mut before);
         if !is_needed && listed.is_empty() {
             return None;

@@ -14,12 +14,12 @@ use super::queue::Queue;
 use super::revoked::Revoked;
 use super::{Batch, Parts, across};
 use crate::request::Deliveries;
-use crate::request::{BeyondMemory, Outcome, Request, Segment};
+use crate::request::{BeyondMemory, Measured, Outcome, Request, Segment};
 
 /// From this size on, a segment has to fit the disk. For many smaller ones at once, the disk's margin suffices.
 const MEASURED_BYTES_MIN: usize = 1 << 20;
 
-/// Many requests may return what a write of this size has stored. So they wait for the next batch, and are measured again.
+/// Many requests may return what a write of this size stores. They wait for the next batch, and are measured again.
 const LARGE_BYTES_MIN: usize = 256 << 10;
 
 /// Which segments to take.
@@ -146,7 +146,8 @@ impl Taking<'_> {
 
     /// Gives a segment back if its replies have become long since it was admitted, and returns whether it did.
     fn has_grown(&self, Segment { request, response, reply_bytes, .. }: &mut Segment) -> bool {
-        let Some(bytes) = request.measure(&self.parts.keyspace, response) else { return true };
+        let measured = request.measure(&self.parts.keyspace, response);
+        let Measured::Fits(bytes) = measured else { return measured == Measured::Exceeds };
         let has_grown = bytes >= LARGE_BYTES_MIN && bytes / 2 > *reply_bytes;
         if has_grown {
             response.outcome = Outcome::NotLeader;

@@ -227,7 +227,7 @@ pub(crate) fn decode_request(
     let (mut scripts, mut block, mut copies_data) = (None, None, false);
     each_command(&writes, &mut |args| {
         let Some(command) = keyspace::lookup(args) else { return };
-        copies_data |= command.spec.copies_data(args);
+        copies_data |= command.spec.is_measured(args);
         match command.run {
             Run::Draft(_) if scripts.is_none() => scripts = Some(RunAs(script_user(&message))),
             Run::Block(how) => block = Some(how),

@@ -36,6 +36,7 @@ pub use self::message::{MESSAGE_BYTES_MAX, outcome_of};
 pub use self::replies::Replies;
 pub use self::response::{Outcome, Response, Seen, UnknownCause};
 pub use self::room::FREE_ROOM_BYTES;
+pub(crate) use self::room::Measured;
 pub use self::segment::Segment;
 pub(crate) use self::segment::Staged;
 pub use self::ticket::{BlockedNote, Blocking, Ending, Ticket};
@@ -188,11 +189,11 @@ impl Request {
 
     /// Adds a write.
     pub fn write(&mut self, db: u8, args: Args<'_>, silent: bool) {
-        let copies_data = keyspace::lookup(args).is_some_and(|it| it.spec.copies_data(args));
+        let copies_data = keyspace::lookup(args).is_some_and(|it| it.spec.is_measured(args));
         self.write_known(db, args, silent, copies_data);
     }
 
-    /// The same for a caller that has the command's row, and so knows whether it copies data.
+    /// The same for a caller that knows whether the command [is measured](keyspace::command::Spec::is_measured).
     pub fn write_known(&mut self, db: u8, args: Args<'_>, silent: bool, copies_data: bool) {
         self.copies_data |= copies_data;
         copying_in_turn(args.iter().map(|arg| arg.len()).sum(), || self.writes.command(db, args));
@@ -436,7 +437,7 @@ impl Request {
         }
         self.copies_data |= match record {
             Record::Command { args, .. } => {
-                keyspace::lookup(args).is_some_and(|it| it.spec.copies_data(args))
+                keyspace::lookup(args).is_some_and(|it| it.spec.is_measured(args))
             }
             _ => true,
         };

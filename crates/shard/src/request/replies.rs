@@ -223,6 +223,13 @@ impl Replies {
         first
     }
 
+    /// Whether they are these bytes.
+    pub(crate) fn equals(&self, mut bytes: &[u8]) -> bool {
+        self.len() == bytes.len()
+            && self.pieces.iter().all(|piece| bytes.split_off(..piece.len()) == Some(piece))
+            && bytes == self.tail
+    }
+
     /// All bytes, copied unless they are in one buffer.
     pub fn joined(&self) -> Cow<'_, [u8]> {
         if self.is_in_one_buffer() {

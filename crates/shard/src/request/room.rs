@@ -3,6 +3,7 @@
 //! A sender says how much it has reserved. Reads are answered as far as that goes. A request with writes cannot stop
 //! in the middle, so what it returns of the data is measured before it goes into the log.
 
+use keyspace::command::Flags;
 use keyspace::{Call, Keyspace, Run};
 
 use super::{OpKind, Outcome, Part, Request, Response};
@@ -15,6 +16,17 @@ const UNDIVIDED_BYTES_MAX: usize = 2 << 20;
 
 /// A later read may return a value of this size that the request itself has written.
 const WRITTEN_BYTES_MIN: usize = 8 << 10;
+
+/// What is known of a request's replies before its entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Measured {
+    /// They have about so many bytes, for which there is room.
+    Fits(usize),
+    /// There is none, and the response has its outcome.
+    Exceeds,
+    /// The request has to run for that (`rehearsal`).
+    Unknown,
+}
 
 impl Request {
     /// How long its replies may be.
@@ -29,44 +41,71 @@ impl Request {
         (self.reads.records() > 0 || self.copies_data) && self.scripts().is_none()
     }
 
-    /// Before its entry: about how long the replies would be now. `None`: they exceed the room, and the response has its
-    /// outcome.
+    /// Before its entry: finds out in a moment how long the replies would be now.
     #[inline]
-    pub(crate) fn measure(&self, keyspace: &Keyspace, response: &mut Response) -> Option<usize> {
-        if self.is_measured() { self.measure_records(keyspace, response) } else { Some(0) }
+    pub(crate) fn measure(&self, keyspace: &Keyspace, response: &mut Response) -> Measured {
+        match self.is_measured() {
+            true => self.measure_at_a_glance(keyspace, None, response),
+            false => Measured::Fits(0),
+        }
     }
 
-    fn measure_records(&self, keyspace: &Keyspace, response: &mut Response) -> Option<usize> {
-        let (mut bytes, mut written, mut fitting) = (0_usize, 0, 0);
+    /// The same. A reply that cannot be told counts as `unknown_bytes`, if there are such.
+    pub(crate) fn measure_at_a_glance(
+        &self,
+        keyspace: &Keyspace,
+        unknown_bytes: Option<usize>,
+        response: &mut Response,
+    ) -> Measured {
+        let (mut written, mut is_exposed) = (0, false);
+        self.measure_by(response, &mut |call| {
+            let (spec, is_read) =
+                (&call.command.spec, matches!(call.command.run.attempt(), Run::Read(_)));
+            let bytes = match is_read || spec.copies_data(call.args) {
+                _ if std::mem::take(&mut is_exposed) => unknown_bytes?,
+                true => keyspace.reply_bytes(call).or(unknown_bytes)?.max(written),
+                false => 0,
+            };
+            if !is_read {
+                let lengths = call.args.iter().map(|arg| arg.len());
+                written = lengths.filter(|len| *len >= WRITTEN_BYTES_MIN).fold(written, usize::max);
+                is_exposed = spec.flags.has(Flags::EXPOSES) && keyspace.reply_bytes(call).is_none();
+            }
+            Some(bytes)
+        })
+    }
+
+    /// The same by a function that gets each command in its turn.
+    pub(crate) fn measure_by(
+        &self,
+        response: &mut Response,
+        reply_bytes: &mut dyn FnMut(&Call<'_>) -> Option<usize>,
+    ) -> Measured {
+        let (mut bytes, mut fitting) = (0_usize, 0);
         let bytes_max = self.room_bytes().max(UNDIVIDED_BYTES_MAX);
         for part in self.parts() {
             let Part::Record { record, .. } = part else { continue };
-            let before = bytes;
+            let mut own = Some(0_usize);
             record.each_command(&mut |db, args| {
-                let Some(command) = keyspace::lookup(args) else { return };
-                let is_read = matches!(command.run.attempt(), Run::Read(_));
-                if is_read || command.spec.copies_data(args) {
-                    let reply_bytes = keyspace.reply_bytes(&Call { command, args, db });
-                    bytes = bytes.saturating_add(reply_bytes.max(written));
-                }
-                if !is_read {
-                    let long =
-                        args.iter().map(|arg| arg.len()).filter(|len| *len >= WRITTEN_BYTES_MIN);
-                    written = long.fold(written, usize::max);
+                if let (Some(sum), Some(command)) = (own, keyspace::lookup(args)) {
+                    own = reply_bytes(&Call { command, args, db }).map(|it| it.saturating_add(sum));
                 }
             });
-            if bytes > bytes_max && self.may_divide && self.records() > 1 {
-                (response.outcome, response.wanted_bytes) =
-                    (Outcome::TooLong(fitting.max(1)), bytes - before);
-                return None;
+            let Some(own) = own else { return Measured::Unknown };
+            // The first long reply stays with the commands before it, which may have stored what it takes out.
+            let follows_long = bytes > FREE_ROOM_BYTES;
+            bytes = bytes.saturating_add(own);
+            if follows_long && bytes > bytes_max && self.may_divide && self.records() > 1 {
+                (response.outcome, response.wanted_bytes) = (Outcome::TooLong(fitting), own);
+                return Measured::Exceeds;
             }
             fitting += 1;
         }
         if bytes > self.room_bytes() {
             (response.outcome, response.wanted_bytes) = (Outcome::Partial(0), bytes);
-            return None;
+            return Measured::Exceeds;
         }
-        Some(bytes)
+        Measured::Fits(bytes)
     }
 
     /// A pipeline with at most `count` of this one's records, from the one with the index `first` on. It has the known
@@ -127,12 +166,16 @@ mod tests {
             request.write(0, write, false);
             (0..reads).for_each(|_| request.read(0, &[b"get", key], false));
             let mut response = Response::default();
-            request.measure(&keyspace, &mut response).is_none().then_some(response.outcome)
+            (request.measure(&keyspace, &mut response) == Measured::Exceeds)
+                .then_some(response.outcome)
         };
         assert_eq!(outcome(&[b"incr", b"n"], b"n", 100), None);
         assert_eq!(outcome(&[b"incr", b"n"], b"long", 1), Some(Outcome::Partial(0)));
         assert_eq!(outcome(&[b"incr", b"n"], b"long", 100), Some(Outcome::TooLong(3)));
         assert_eq!(outcome(&[b"set", b"new", &value], b"new", 100), Some(Outcome::TooLong(3)));
+        let longer = value.repeat(3);
+        assert_eq!(outcome(&[b"set", b"new", &longer], b"new", 1), Some(Outcome::Partial(0)));
+        assert_eq!(outcome(&[b"set", b"new", &longer], b"new", 2), Some(Outcome::TooLong(2)));
         assert_eq!(outcome(&[b"getex", b"long"], b"n", 0), Some(Outcome::Partial(0)));
         assert_eq!(outcome(&[b"set", b"long", b"x"], b"n", 0), None);
     }

@@ -24,7 +24,7 @@ use proto::forward::{Inquiry, Testimony};
 
 pub(crate) use self::saved::{INHERITANCE_BYTE, PinnedReplies, WITNESS_UNIT, inheritance};
 use crate::receipts::Verdict;
-use crate::request::{Outcome, Receipt, Request, Response, Seen, Segment};
+use crate::request::{Outcome, Receipt, Replies, Request, Response, Seen, Segment};
 
 /// The reads and known replies of a request that go into the log with it. With more, it has no lane.
 pub(crate) const OUTLINE_BYTES_MAX: usize = 16 * 1024;
@@ -70,6 +70,8 @@ struct Memory {
     reply_bytes_max: Option<usize>,
     /// Nor for more of them together.
     bytes_max: Option<usize>,
+    /// The lane that last got a long reply.
+    last_long: (u64, u32),
     /// Nothing is known of the entries up to this one.
     unseen_index: u64,
     /// No earlier than that entry's term; `None`: nothing is unseen.
@@ -113,8 +115,7 @@ impl Witness {
         let fits = |response: &&Response| {
             memory.reply_bytes_max.is_none_or(|max| response.out.len() <= max)
         };
-        let replies =
-            response.filter(fits).map(|it| (Box::<[u8]>::from(it.out.joined()).into(), it.ends()));
+        let replies = response.filter(fits).map(|it| (memory.copy_of(&it.out, subject), it.ends()));
         memory.keep(subject, Executed::new(subject, replies));
     }
 
@@ -225,6 +226,19 @@ impl Memory {
 
     fn number_in_lane(&self, Subject { id, lane }: Subject) -> Option<u64> {
         self.last.get(&(id.boot, lane)).map(|last| last.number)
+    }
+
+    /// Equal long replies in a row share one copy, as those of the groups that one XADD serves.
+    fn copy_of(&mut self, replies: &Replies, subject: Subject) -> Bytes {
+        if replies.is_in_one_buffer() {
+            return Bytes::copy_from_slice(replies.start());
+        }
+        let earlier = self.last.get(&self.last_long).and_then(|last| last.replies.as_ref());
+        if let Some((earlier, _)) = earlier.filter(|(it, _)| replies.equals(it)) {
+            return earlier.clone();
+        }
+        self.last_long = (subject.id.boot, subject.lane);
+        Box::<[u8]>::from(replies.joined()).into()
     }
 
     /// Replaces the last request of a lane.
@@ -386,6 +400,19 @@ mod tests {
         (0..2).for_each(|lane| witness.note(subject(lane, 1), Some(&replies(3)), 12));
         assert_eq!(findings(&witness), [Finding::Executed, Finding::Executed, Finding::Lost]);
         assert_eq!(witness.bytes(), 6);
+    }
+
+    #[test]
+    fn only_equal_long_replies_share_their_memory() {
+        let witness = Witness::default();
+        let kept = [(0, b'x'), (1, b'x'), (2, b'y')].map(|(lane, last)| {
+            let mut response = Response::default();
+            response.out.push(vec![b'x'; LONG].into());
+            response.out.extend_from_slice(&[last]);
+            witness.note(subject(lane, 1), Some(&response), 11);
+            witness.testify(&inquiry(lane, 1), LATER).replies
+        });
+        assert_eq!((kept[0].as_ptr(), kept[2].last()), (kept[1].as_ptr(), Some(&b'y')));
     }
 
     #[test]
