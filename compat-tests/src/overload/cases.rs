@@ -291,11 +291,18 @@ fn renewing_pipelines(load: &Load) {
     });
 }
 
+/// Sends commands whose last arguments are different values of about 100 KB. Returns the size of each value.
+fn add_values(load: &Load, commands: impl Iterator<Item = String>) -> usize {
+    let size = load.scaled(100_000);
+    let with_value = |(n, command): (usize, String)| {
+        [words(&command), vec![load.bytes[n..][..size].to_vec()]].concat()
+    };
+    load.ports.connect(0).call_all(commands.enumerate().map(with_value));
+    size
+}
+
 fn backlogs(load: &Load) {
-    let (mut producer, size) = (load.ports.connect(0), load.scaled(100_000));
-    let add =
-        |n| [words(&format!("XADD backlog {n}-0 job")), vec![load.bytes[n..][..size].to_vec()]];
-    producer.call_all((1..=160).map(|n| add(n).concat()));
+    let size = add_values(load, (1..=160).map(|n| format!("XADD backlog {n}-0 job")));
     load.clients(60, |client, number| {
         // No two replies are equal.
         client.call(&words(&format!("XGROUP CREATE backlog {number} {number}")));
@@ -306,7 +313,7 @@ fn backlogs(load: &Load) {
         load.dawdle();
         assert_eq!(client.success().bytes / size, 100);
     });
-    producer.call(&["DEL", "backlog"]);
+    load.ports.connect(0).call(&["DEL", "backlog"]);
 }
 
 fn fan_out(load: &Load, groups: usize) {
@@ -328,10 +335,7 @@ fn fan_out(load: &Load, groups: usize) {
 }
 
 fn new_groups(load: &Load) {
-    let (mut producer, size) = (load.ports.connect(0), load.scaled(100_000));
-    let add =
-        |n| [words(&format!("XADD history {n}-0 job")), vec![load.bytes[n..][..size].to_vec()]];
-    producer.call_all((1..=100).map(|n| add(n).concat()));
+    let size = add_values(load, (1..=100).map(|n| format!("XADD history {n}-0 job")));
     load.clients(60, |client, number| {
         let create = format!("XGROUP CREATE history {number} {}", number % 10);
         let read = format!("XREADGROUP GROUP {number} a STREAMS history >");
@@ -340,20 +344,17 @@ fn new_groups(load: &Load) {
         client.success();
         assert_eq!(client.success().bytes / size, 100 - number % 10);
     });
-    producer.call(&["DEL", "history"]);
+    load.ports.connect(0).call(&["DEL", "history"]);
 }
 
 fn places(load: &Load) {
-    let (mut producer, size) = (load.ports.connect(0), load.scaled(100_000));
-    let add =
-        |n| [words(&format!("GEOADD places 0.{n:03} 0")), vec![load.bytes[n..][..size].to_vec()]];
-    producer.call_all((0..100).map(|n| add(n).concat()));
+    let size = add_values(load, (0..100).map(|n| format!("GEOADD places 0.{n:03} 0")));
     load.clients(60, |client, number| {
         client.send(&words(&format!("GEORADIUS places 0.{number:03} 0 100 km ASC WITHDIST")));
         load.dawdle();
         assert_eq!(client.success().bytes / size, 100);
     });
-    producer.call(&["DEL", "places"]);
+    load.ports.connect(0).call(&["DEL", "places"]);
 }
 
 fn flood(load: &Load) {

@@ -59,7 +59,7 @@ pub(super) const SET: Command = Command {
         needs_level: Some(|args| redis_8_if(keywords(&args[3..]).any(Comparison::is_named))),
         repeat: Repeat::By(repeat_set),
         copy: Some(DataCopy {
-            applies: |args| args[3..].iter().any(|option| is(option, "GET")),
+            applies: returns_old_value,
             bytes: |view, args| view.bytes_like(b"get", &args[1..2], &[]),
         }),
         ..Spec::BASE
