@@ -74,8 +74,8 @@ fn it_is_about_that_of_the_reply() {
         let mut encoded = bytes::BytesMut::new();
         let reply = world.run(&args);
         reply.encode(Protocol::Resp2, &mut encoded);
-        // Numbers count with their longest form, as they do for reads.
-        let is_close = expected == reply.size().bytes()
+        // Numbers count with their longest form, as they do for reads. That can only make an estimate too high.
+        let is_close = (expected == reply.size().bytes() && expected >= encoded.len())
             || expected.abs_diff(encoded.len()) <= 4_096 + encoded.len() / 4;
         assert!(is_close, "{line}: {expected} bytes were expected, and it has {}", encoded.len());
     }
