@@ -9,15 +9,15 @@ use crate::room::{Lack, Room, Taken};
 /// A smaller key counts with its size, instead of being read.
 const UNREAD_BYTES_MAX: usize = 512;
 
-/// The same for one whose reply cannot be told in a moment.
-const SMALL_BYTES_MAX: usize = 16 << 10;
+/// A key up to this size also counts with its size if its reply cannot be estimated quickly.
+const SMALL_KEY_BYTES_MAX: usize = 16 << 10;
 
 impl Keyspace {
     /// About the size of the reply to a read, or to a command that [copies data](crate::command::DataCopy), if it ran
     /// now. No client notices. `None`: that takes more than a moment, or the command [exposes](Flags::EXPOSES) much.
     pub fn reply_bytes(&self, call: &Call<'_>) -> Option<usize> {
         let (calls, spec) = (std::slice::from_ref(call), &call.command.spec);
-        // With random numbers, it counts no lookups.
+        // A view with a seed, as a write has, counts no hits or misses.
         let mut view = View::new(self, Locks::take(self, calls), self.last_now_ms(), Some(1));
         view.enter(call.db);
         let mut bytes = 0;
@@ -34,7 +34,7 @@ impl Keyspace {
             Some(copy) => (copy.bytes)(&view, call.args),
             None => view.bytes_of_read(call),
         };
-        measured.or((has_keys && bytes <= SMALL_BYTES_MAX).then_some(bytes))
+        measured.or((has_keys && bytes <= SMALL_KEY_BYTES_MAX).then_some(bytes))
     }
 }
 

@@ -39,12 +39,12 @@ impl Shard {
         let (bytes, reply_bytes) = (segment.request.writes.bytes(), segment.reply_bytes);
         // A follower holds an entry as it has arrived, and again in its data. It builds a reply, and encodes it.
         let bytes_max = (self.keyspace.followers_spare_bytes() / 2).max(MOVED_BYTES_MIN);
-        // A full one reports nothing to spare, but has the share for work, so that its queues can be drained.
+        // A full follower reports no spare memory. It still has the share for work, so that queues can be drained.
         if bytes > bytes_max || reply_bytes > bytes_max.max(self.memory.last_plan().work_bytes) {
             segment.response.outcome = Outcome::NoMemory;
             return false;
         }
-        // Before the window, for which those who have memory wait.
+        // Memory is reserved first: a request must not hold a place in the window while it waits for memory.
         if reply_bytes >= LONG_REPLY_BYTES_MIN && !self.reserve_for_reply(&has_left, segment).await
         {
             return false;

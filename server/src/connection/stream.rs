@@ -319,7 +319,7 @@ impl Buffered {
         self.len == 0
     }
 
-    /// Reports its size, and returns whether more may be added now. Nothing is for a client that has not logged in.
+    /// Reports its size, and returns whether more input may be buffered now. That needs a client that has logged in.
     fn may_grow(&self, node: &Node, session: &Session) -> bool {
         session.client.buffers.set(Buffer::Ahead, self.len);
         node.note_client_buffers();

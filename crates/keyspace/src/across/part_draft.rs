@@ -111,7 +111,7 @@ impl PartDraft {
     pub fn reply_bytes(&mut self, call: &Call<'_>) -> usize {
         self.draft.read_bytes_max = self.base.draft_bytes_max();
         let mut bytes = 0;
-        // What is no part has a short reply.
+        // A command that cannot run on this draft counts as an empty reply.
         let _ = self.call(call.db, call.args, &mut |reply| bytes = reply.size().bytes());
         bytes.max(std::mem::take(&mut self.draft.wanted_bytes))
     }

@@ -28,6 +28,6 @@ pub(crate) struct LargeWrites {
     pub(crate) window: WriteWindow,
     /// The stage has one user at a time. They follow each other in the order of their arrival.
     pub(crate) turn: Arc<Mutex<()>>,
-    /// The same for rehearsals.
+    /// Only one request at a time runs on a draft to measure its replies.
     pub(crate) rehearsal: Arc<Mutex<()>>,
 }

@@ -22,7 +22,7 @@ const WRITTEN_BYTES_MIN: usize = 8 << 10;
 pub(crate) enum Measured {
     /// They have about so many bytes, for which there is room.
     Fits(usize),
-    /// There is none, and the response has its outcome.
+    /// There is no room for them, or the client has left. The response has its outcome.
     Exceeds,
     /// The request has to run for that (`rehearsal`).
     Unknown,
@@ -50,7 +50,7 @@ impl Request {
         }
     }
 
-    /// The same. A reply that cannot be told counts as `unknown_bytes`, if there are such.
+    /// Estimates the replies without running the request. One that has no estimate counts as `unknown_bytes`, if given.
     pub(crate) fn measure_at_a_glance(
         &self,
         keyspace: &Keyspace,
@@ -75,7 +75,7 @@ impl Request {
         })
     }
 
-    /// The same by a function that gets each command in its turn.
+    /// Adds up what `reply_bytes` says of each command, in their order, and compares the sum with the room.
     pub(crate) fn measure_by(
         &self,
         response: &mut Response,

@@ -38,7 +38,7 @@ const BYTES_MAX: usize = 768 << 20;
 /// Beyond their limit, replies are dropped until this share of it is free, since that goes through all lanes.
 const FREED_ONE_IN: usize = 8;
 
-/// Those of so many periods ago are dropped first.
+/// Long replies that are at least so many periods old are dropped first.
 const STALE_AGE_MIN: u16 = 2;
 
 /// A sender that has stopped releases nothing. So beyond this many bytes, long replies are kept for only so many
@@ -68,7 +68,7 @@ struct Memory {
     bytes: usize,
     /// The process has no room for a longer reply.
     reply_bytes_max: Option<usize>,
-    /// Nor for more of them together.
+    /// The limit of all kept replies together, which follows the spare memory.
     bytes_max: Option<usize>,
     /// The lane that last got a long reply.
     last_long: (u64, u32),
