@@ -12,6 +12,9 @@ const UNREAD_BYTES_MAX: usize = 512;
 /// A key up to this size also counts with its size if its reply cannot be estimated quickly.
 const SMALL_KEY_BYTES_MAX: usize = 16 << 10;
 
+/// A command like SORT counts with the memory that it works in, up to this size. Its reply may be far shorter.
+const WORK_BYTES_MAX: usize = 4 << 20;
+
 impl Keyspace {
     /// About the size of the reply to a read, or to a command that [copies data](crate::command::DataCopy), if it ran
     /// now. No client notices. `None`: that takes more than a moment, or the command [exposes](Flags::EXPOSES) much.
@@ -49,10 +52,11 @@ impl View<'_> {
     fn bytes_of_read(&self, call: &Call<'_>) -> Option<usize> {
         let Run::Read(run) = call.command.run.attempt() else { return None };
         let size = self.has_room_for(call).then(|| run(self, call.args).size().bytes());
+        let copies = call.command.spec.flags.has(Flags::COPIES);
         match self.taken.lack() {
             None => size,
             Some(Lack::Reply(bytes)) => Some(bytes),
-            Some(Lack::Work(bytes)) if call.command.spec.flags.has(Flags::COPIES) => Some(bytes),
+            Some(Lack::Work(bytes @ ..=WORK_BYTES_MAX)) if copies => Some(bytes),
             Some(Lack::Work(_) | Lack::Time(_)) => None,
         }
     }

@@ -93,6 +93,16 @@ fn what_can_never_fit_is_refused_and_the_connection_goes_on() {
 }
 
 #[test]
+fn a_page_of_a_long_sorted_list_needs_no_memory_for_a_long_reply() {
+    let node = Standalone::start(&["memory-limit=256mb"]);
+    let mut client = node.client();
+    let push = [vec!["RPUSH", "list"], vec!["7"; 10_000]].concat();
+    (1..=100).for_each(|n| assert_eq!(client.call(&push).integer(), n * 10_000));
+    let page = client.call(&["SORT", "list", "LIMIT", "0", "2"]);
+    assert_eq!(page, Value::Array(vec![Value::Bulk(b"7".to_vec()); 2]));
+}
+
+#[test]
 fn emptied_databases_take_none_of_maxmemory() {
     let node = Standalone::start(&["maxmemory=2mb"]);
     let mut client = node.client();

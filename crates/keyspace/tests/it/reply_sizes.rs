@@ -80,3 +80,18 @@ fn it_is_about_that_of_the_reply() {
         assert!(is_close, "{line}: {expected} bytes were expected, and it has {}", encoded.len());
     }
 }
+
+#[test]
+fn a_sort_counts_with_the_memory_that_it_works_in_unless_that_is_much() {
+    let mut world = world();
+    let estimate = |world: &World, name: &str| {
+        let args = [name.as_bytes(), b"l", b"alpha"];
+        world.keyspace.reply_bytes(&Call { command: lookup(&args).unwrap(), args: &args, db: 0 })
+    };
+    let reply_bytes = world.words("sort l alpha").size().bytes();
+    for name in ["sort", "sort_ro"] {
+        assert!((reply_bytes..4 * reply_bytes).contains(&estimate(&world, name).unwrap()));
+    }
+    world.words(&format!("rpush l{}", " 1".repeat(50_000)));
+    assert_eq!([estimate(&world, "sort"), estimate(&world, "sort_ro")], [None; 2]);
+}
