@@ -4,14 +4,18 @@
 //! reaches. Or a shard's new leader no longer has the messages from where its predecessor had come to.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
-use proto::post::{Gap, Position, Source};
+use proto::post::{Gap, Position, Source, Withheld};
 use shard::Flaw;
 
 use crate::pubsub::letter::Origin;
 
 /// Gaps that are remembered, and logs that are followed. Each start of a process may add one for each other process.
 const REMEMBERED_MAX: usize = 4096;
+
+/// A shard and its founding.
+pub(super) type Log = (u32, u64);
 
 /// What to do with a message of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +35,10 @@ pub(super) struct Gaps {
     /// Those of others, after a number that grows.
     relayed: VecDeque<(u64, Gap)>,
     last_number: u64,
-    /// By shard and founding: the last message that was delivered, or that was not wanted here.
-    cursors: BTreeMap<(u32, u64), Position>,
+    /// The last message that was delivered, or that was not wanted here.
+    cursors: BTreeMap<Log, Position>,
+    /// Later messages that a leader has kept back, in ascending order, and when it said so.
+    withheld: BTreeMap<Log, VecDeque<(Position, Duration)>>,
 }
 
 fn rank(position: Position) -> (u64, u64, u32) {
@@ -93,12 +99,37 @@ impl Gaps {
         }
     }
 
+    /// Notes that the messages of a log up to this one were published before `now`.
+    pub(super) fn note_withheld(&mut self, withheld: &Withheld, now: Duration) {
+        let (log, Some(position)) = ((withheld.shard, withheld.founding), withheld.position) else {
+            return;
+        };
+        if self.withheld.len() > REMEMBERED_MAX {
+            self.withheld.clear();
+        }
+        let cursor = rank(self.cursors.get(&log).copied().unwrap_or_default());
+        let known = self.withheld.entry(log).or_default();
+        let passed = known.partition_point(|(it, _)| rank(*it) <= cursor);
+        known.drain(..passed.max(known.len().saturating_sub(REMEMBERED_MAX)));
+        if known.back().is_none_or(|(last, _)| rank(*last) < rank(position)) {
+            known.push_back((position, now));
+        }
+    }
+
+    /// The earliest time by which a message is known to have been published.
+    pub(super) fn published_by(&self, origin: &Origin) -> Option<Duration> {
+        let known = self.withheld.get(&(origin.source.shard, origin.source.founding))?;
+        let earlier = known.partition_point(|(it, _)| rank(*it) < rank(origin.position));
+        known.get(earlier).map(|(_, time)| *time)
+    }
+
     /// Leaders have not been asked for a while.
     pub(super) fn forget_logs(&mut self) {
         self.cursors.clear();
+        self.withheld.clear();
     }
 
-    fn advance(&mut self, log: (u32, u64), to: Position) -> bool {
+    fn advance(&mut self, log: Log, to: Position) -> bool {
         if self.cursors.len() > REMEMBERED_MAX {
             self.forget_logs();
         }
@@ -132,6 +163,21 @@ mod tests {
         assert_eq!(judge((1, 8, 0), true), Verdict::Repeated);
         assert_eq!(judge((1, 8, 2), true), Verdict::New, "the rest of the same entry");
         assert_eq!(judge((65_537, 3, 0), false), Verdict::New, "after a recovery");
+    }
+
+    #[test]
+    fn a_message_was_published_when_it_or_a_later_one_was_kept_back() {
+        let (mut gaps, at) = (Gaps::default(), |index| Position { term: 1, index, ordinal: 0 });
+        for (index, seconds) in [(7, 1), (9, 2), (8, 3)] {
+            let withheld = Withheld { shard: 1, founding: 5, position: Some(at(index)) };
+            gaps.note_withheld(&withheld, Duration::from_secs(seconds));
+        }
+        let published_by = |index| {
+            let (source, position) = (source(0, None), at(index));
+            let origin = Origin { source, position, is_repeated: true, age_ms: Some(0) };
+            gaps.published_by(&origin).map(|time| time.as_secs())
+        };
+        assert_eq!([6, 7, 8, 9, 10].map(published_by), [Some(1), Some(1), Some(2), Some(2), None]);
     }
 
     #[test]

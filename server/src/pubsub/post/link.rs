@@ -3,7 +3,7 @@
 //! Invariant: a letter that the other may want is queued until that acknowledges it, or else counted as dropped. Then a
 //! letter that says so precedes all later ones.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -12,11 +12,12 @@ use base::random::random_u64;
 use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
 use prost::Message as _;
-use proto::post::{Gap, Kind, Letter, Parcel, Receipt};
+use proto::post::{Gap, Kind, Letter, Parcel, Position, Receipt, Withheld};
 use tokio::sync::{Notify, watch};
 
+use super::gaps::Log;
 use super::roster::Peer;
-use crate::pubsub::letter::Publication;
+use crate::pubsub::letter::{Origin, Publication};
 use crate::pubsub::names::Names;
 
 /// What may wait of publishers that do not wait themselves: invalidations, and the lines of scripts for MONITOR.
@@ -83,6 +84,8 @@ pub(super) struct State {
     version: u64,
     told_version: u64,
     lease_until: Duration,
+    /// The last message of each log that was kept back under the lease, and whether the present stream has said so.
+    withheld: BTreeMap<Log, (Position, bool)>,
     /// Whether it sends to this process.
     pub(super) is_linked: bool,
     /// Whether it would report what it cannot send; for how many ticks it has done neither.
@@ -116,7 +119,12 @@ impl Link {
         let state = &mut *self.state.lock();
         let reached = state.subscribed.reached_by(publication.kind, publication.channel);
         let receivers = reached.map(|(_, clients)| clients).sum();
-        if state.reach == Reach::Needless || (receivers == 0 && state.has_lease(now)) {
+        if state.reach == Reach::Needless {
+            return (0, None);
+        } else if receivers == 0 && state.has_lease(now) {
+            if let Some(Origin { source, position, .. }) = publication.origin {
+                state.withheld.insert((source.shard, source.founding), (position, false));
+            }
             return (0, None);
         }
         // Messages under way would still be delivered, and could be overtaken by those of publishers that went on.
@@ -165,6 +173,7 @@ impl Link {
             (state.boot, state.reach, state.greeted_dropped) =
                 (receipt.boot, Reach::Up, state.dropped);
             (state.subscribed, state.version, state.told_version) = Default::default();
+            state.withheld.values_mut().for_each(|(_, is_told)| *is_told = false);
             self.tell_gap(state);
         }
         state.acknowledge(receipt.offset);
@@ -325,9 +334,21 @@ impl State {
             // Frees the memory of a burst.
             self.unsent = BytesMut::new();
         }
-        self.told_version = self.version;
+        let is_new_version =
+            std::mem::replace(&mut self.told_version, self.version) != self.version;
+        let withheld = if is_new_version { self.tell_withheld() } else { Vec::new() };
         let (version, wants_report) = (self.version, std::mem::take(&mut self.wants_report));
-        Some(Parcel { offset, letters, version, wants_report, ..Parcel::default() })
+        Some(Parcel { offset, letters, version, wants_report, withheld, ..Parcel::default() })
+    }
+
+    /// A new leader may repeat these messages. They must not reach the new subscribers behind later ones.
+    fn tell_withheld(&mut self) -> Vec<Withheld> {
+        let untold = self.withheld.iter_mut().filter(|(_, (_, is_told))| !is_told);
+        let tell = |(&(shard, founding), (position, is_told)): (&Log, &mut (Position, bool))| {
+            *is_told = true;
+            Withheld { shard, founding, position: Some(*position) }
+        };
+        untold.map(tell).collect()
     }
 
     fn end(&self) -> u64 {
@@ -424,6 +445,27 @@ mod tests {
         assert_eq!(send(&link, "news", "b", NOW).0, 2);
         send(&link, "other", "c", NOW * 2);
         assert_eq!(sent(&link), ["b", "c"]);
+    }
+
+    #[test]
+    fn new_subscriptions_are_acknowledged_with_what_was_kept_back() {
+        let link = Link::new(Peer::Node(2));
+        let told_after = |receipt: Receipt| {
+            link.received(&receipt, NOW);
+            let withheld = link.state.lock().next_parcel().unwrap().withheld;
+            withheld.iter().map(|it| it.position.unwrap().index).collect::<Vec<_>>()
+        };
+        assert!(told_after(greeting(0)).is_empty());
+        for index in [7, 8] {
+            let (source, position) =
+                (Default::default(), Position { index, ..Position::default() });
+            let origin = Some(Origin { source, position, is_repeated: false, age_ms: None });
+            let plain = Publication::new(Kind::Channel, b"other", b"");
+            assert_eq!(link.send(&Publication { origin, ..plain }, true, NOW), (0, None));
+        }
+        assert_eq!(told_after(Receipt { version: 2, boot: 0, ..greeting(0) }), [8]);
+        assert!(told_after(Receipt { version: 3, boot: 0, ..greeting(0) }).is_empty());
+        assert_eq!(told_after(greeting(0)), [8], "the last stream may have lost it");
     }
 
     #[test]

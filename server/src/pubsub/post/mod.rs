@@ -200,11 +200,16 @@ impl Post {
         // Held meanwhile, since two leaders may send the same log.
         let mut gaps = publication.origin.map(|origin| (origin, self.gaps.lock()));
         let listeners = self.listeners.read();
-        let repeated = publication.origin.filter(|it| it.is_repeated).map(|it| (it, uptime()));
+        let repeated = gaps.as_ref().filter(|(origin, _)| origin.is_repeated);
+        let repeated =
+            repeated.map(|(origin, gaps)| (*origin, gaps.published_by(origin), uptime()));
         let is_meant = |it: &Listener| {
-            // Otherwise it could follow messages that its publisher has sent later.
-            repeated.is_none_or(|(origin, now)| {
-                it.since.get().is_some_and(|since| origin.is_within(now.saturating_sub(*since)))
+            // At a later subscriber, it could follow messages that its publisher has sent later.
+            repeated.is_none_or(|(origin, published_by, now)| {
+                it.since.get().is_some_and(|&since| {
+                    published_by.is_none_or(|time| since < time)
+                        && origin.is_within(now.saturating_sub(since))
+                })
             })
         };
         if let Some((origin, gaps)) = &mut gaps {

@@ -206,6 +206,11 @@ impl Receiving {
         if parcel.has_subscribers {
             self.post.keep_links();
         }
+        // Before the version lets a SUBSCRIBE be answered.
+        parcel
+            .withheld
+            .iter()
+            .for_each(|it| self.post.gaps.lock().note_withheld(it, self.moved_at));
         let mut senders = self.post.senders.lock();
         if let Some(known) =
             senders.by_link.get_mut(&self.sender.link).filter(|it| it.version < parcel.version)
