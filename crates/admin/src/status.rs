@@ -208,7 +208,13 @@ fn differing_settings(survey: &Survey) -> DifferingSettings {
             values.entry(setting.value.clone()).or_default().push(answer.node_id);
         }
     }
-    all.retain(|_, values| values.len() > 1);
+    // Two releases may have different defaults.
+    let is_mixed = answers(survey).map(|answer| &answer.version).collect::<BTreeSet<_>>().len() > 1;
+    let is_set = |name: &str| {
+        let mut settings = answers(survey).flat_map(|answer| &answer.settings);
+        settings.any(|setting| setting.name == name && !setting.is_default)
+    };
+    all.retain(|name, values| values.len() > 1 && (!is_mixed || is_set(name)));
     all
 }
 

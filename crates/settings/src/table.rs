@@ -183,9 +183,8 @@ pub const ROWS: &[Row] = &[
         id: Id::ClientOutputBufferLimit,
         name: "client-output-buffer-limit",
         kind: Kind::OutputLimits,
-        // Redis has no limit for normal clients, so one that does not read can use up its memory.
-        // These are Redis' limits for replicas, which get replies of similar size.
-        default: "normal 256mb 64mb 60 replica 256mb 64mb 60 pubsub 32mb 8mb 60",
+        // As in Redis. The memory budget limits normal clients.
+        default: "normal 0 0 0 replica 256mb 64mb 60 pubsub 32mb 8mb 60",
         change: Change::Live,
         scope: Scope::Replicas,
         about: "Limits on unread replies for each class of clients: a client is closed at once \

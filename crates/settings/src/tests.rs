@@ -18,8 +18,7 @@ fn defaults_come_from_the_table() {
     assert_eq!(settings.redirect(), Redirect::Moved);
     assert_eq!(settings.eviction(), None);
     let normal = settings.output_limit(OutputClass::Normal);
-    let bounded = OutputLimit { hard_bytes: 256 << 20, soft_bytes: 64 << 20, soft_seconds: 60 };
-    assert_eq!(normal, bounded);
+    assert_eq!(normal, OutputLimit { hard_bytes: 0, soft_bytes: 0, soft_seconds: 0 });
     assert!(settings.password().is_empty() && !settings.cluster_enabled());
 }
 
@@ -66,7 +65,7 @@ fn config_get_takes_globs_in_any_case() {
     assert_eq!(get(&settings, "appendfsync"), "always");
     assert_eq!(
         get(&settings, "client-output-buffer-limit"),
-        "normal 268435456 67108864 60 slave 268435456 67108864 60 pubsub 33554432 8388608 60"
+        "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60"
     );
 }
 
