@@ -17,7 +17,7 @@ use ::proto::forward::{
 use futures::future::Either;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
-use memory::{Held, NoRoom};
+use memory::{CHUNK_BYTES, Held, NoRoom};
 use prost::Message;
 use raft::{NodeId, uptime};
 use shard::{
@@ -36,6 +36,9 @@ use crate::router::Router;
 
 /// Responses that wait to be sent on one stream.
 const RESPONSES_MAX: usize = 256;
+
+/// A byte of a read command takes about as long as so many bytes of its reply.
+const READ_WEIGHT: usize = 16;
 
 /// After a stall, time to read what the other node sent before: requests, and the notes that
 /// their clients have disconnected.
@@ -190,8 +193,13 @@ async fn serve(
     // As those: bounded by the other node's batches, and by the keys of its blocked clients.
     let mut steps = FuturesUnordered::new();
     let (mut notes, mut silence) = (FuturesUnordered::new(), Silence::of(caller));
-    let mut arriving = ArrivingRequests::default();
+    let (mut arriving, mut work_bytes) = (ArrivingRequests::default(), 0);
     loop {
+        if work_bytes >= CHUNK_BYTES {
+            // Thousands of requests may be ready, and heartbeats need this thread too.
+            work_bytes = 0;
+            tokio::task::yield_now().await;
+        }
         let unanswered = in_flight.len() + waiting.len() + steps.len();
         shared.unanswered.store(unanswered, Ordering::Relaxed);
         let response: Option<Sent<ExecuteResponse>> = tokio::select! {
@@ -216,6 +224,7 @@ async fn serve(
                 // A broken stream ends like a finished one: the sender decides what its requests'
                 // outcomes are.
                 let Ok(Some(mut request)) = request else { return };
+                work_bytes += READ_WEIGHT * request.reads.len();
                 if request.whole_bytes > 0 {
                     // A sender that gets no keepalives takes this node for stalled.
                     shared.is_receiving.store(true, Ordering::Relaxed);
@@ -247,9 +256,9 @@ async fn serve(
                 }
             }
         };
-        if let Some(response) = response
-            && responses.send(response).await.is_err()
-        {
+        let Some(response) = response else { continue };
+        work_bytes += if let Sent::Short(it) = &response { it.replies.len() } else { CHUNK_BYTES };
+        if responses.send(response).await.is_err() {
             return;
         }
     }
