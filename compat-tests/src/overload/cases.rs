@@ -1,6 +1,7 @@
 //! What clients do to the machines. Each case checks its own replies.
 
-use std::io::Write;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use super::load::{Load, MB, VALUES, words};
@@ -49,7 +50,7 @@ const fn holding(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 35] = [
+pub const CASES: [Case; 37] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -116,6 +117,12 @@ pub const CASES: [Case; 35] = [
     holding(case("script-search", "a script sends it", script_search)),
     case("subscribers", "1,000 subscribers do not read 100 MB", subscribers),
     exclusive(case("blocked", "9,000 clients block", blocked)),
+    exclusive(case(
+        "reading-crowd",
+        "9,000 slow readers pipeline 200 GETs of 30 KB",
+        reading_crowd,
+    )),
+    exclusive(case("writing-crowd", "6,000 clients SET 100 KB at once", writing_crowd)),
     exclusive(case("handshakes", "9,000 TLS handshakes begin at one machine", handshakes)),
     exclusive(case("large-index", "an index does not fit, until keys are deleted", large_index)),
 ];
@@ -433,10 +440,11 @@ fn script_search(load: &Load) {
     load.ports.connect(0).call(&[&script[..], &load.slow_search()].concat());
 }
 
-/// Clients without TLS that have sent a command.
-fn crowd(load: &Load, count: usize, command: &[&str]) -> Vec<std::net::TcpStream> {
+/// Clients without TLS that have sent a pipeline.
+fn crowd(load: &Load, count: usize, commands: &[&[&str]]) -> Vec<TcpStream> {
     let mut bytes = Vec::new();
-    [&["AUTH", PASSWORD][..], command].iter().for_each(|args| resp::request(args, &mut bytes));
+    resp::request(&["AUTH", PASSWORD], &mut bytes);
+    commands.iter().for_each(|args| resp::request(args, &mut bytes));
     let connect = |number| {
         let mut socket = load.ports.socket(number);
         socket.write_all(&bytes).expect("it is open");
@@ -447,7 +455,7 @@ fn crowd(load: &Load, count: usize, command: &[&str]) -> Vec<std::net::TcpStream
 
 fn subscribers(load: &Load) {
     let (_crowd, mut publisher) =
-        (crowd(load, 1000, &["SUBSCRIBE", "news"]), load.ports.connect(0));
+        (crowd(load, 1000, &[&["SUBSCRIBE", "news"]]), load.ports.connect(0));
     load.dawdle();
     (0..load.scaled(1000)).for_each(|n| {
         drop(publisher.call(&[b"PUBLISH", &b"news"[..], &load.bytes[n..][..100_000]]))
@@ -455,8 +463,27 @@ fn subscribers(load: &Load) {
 }
 
 fn blocked(load: &Load) {
-    let _crowd = crowd(load, 9000, &["BLPOP", "nothing", "0"]);
+    let _crowd = crowd(load, 9000, &[&["BLPOP", "nothing", "0"]]);
     load.dawdle();
+}
+
+fn reading_crowd(load: &Load) {
+    let mut client = load.ports.connect(0);
+    client.call(&[b"SET", &b"page"[..], &load.bytes[..30_000]]);
+    let crowd = crowd(load, 9000, &[&["GET", "page"][..]; 200]);
+    load.dawdle();
+    crowd.into_iter().for_each(|socket| expect_start(socket, b"+OK\r\n$30000\r\n"));
+}
+
+fn writing_crowd(load: &Load) {
+    let crowd = crowd(load, 6000, &[&["SET", "upload", &"x".repeat(100_000)]]);
+    crowd.into_iter().for_each(|socket| expect_start(socket, b"+OK\r\n+OK\r\n"));
+}
+
+fn expect_start(mut socket: TcpStream, expected: &[u8]) {
+    let mut start = vec![0; expected.len()];
+    socket.read_exact(&mut start).expect("a client that behaves is not closed");
+    assert_eq!(start.escape_ascii().to_string(), expected.escape_ascii().to_string());
 }
 
 fn handshakes(load: &Load) {

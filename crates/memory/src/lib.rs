@@ -9,6 +9,7 @@
 //! | how that is divided between data, clients and work | `plan` |
 //! | when freed memory is returned to the system early | `release` |
 //! | reservations, and who waits for them | `pool` |
+//! | what needs no reservation | `crowd` |
 //! | equal parts of long replies, which are stored once | `chunks` |
 //! | threads for work that takes long | `lanes` |
 //!
@@ -18,6 +19,7 @@
 //! Leaves out: what is refused, and which client is closed.
 
 mod chunks;
+mod crowd;
 mod lanes;
 mod plan;
 mod pool;
@@ -32,6 +34,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub use self::chunks::CHUNK_BYTES;
+pub use self::crowd::{FREE_ROOM_BYTES, UNCOUNTED_BYTES_MAX};
 pub use self::lanes::{Lane, Turn};
 pub use self::plan::{Plan, advised_bytes};
 pub use self::pool::{Held, NoRoom, SMALL_BYTES_MAX};
@@ -106,6 +109,8 @@ pub struct Memory {
     /// When the accounts exceed this, the process is measured again.
     measure_at_bytes: AtomicUsize,
     table_bytes_max: AtomicUsize,
+    /// How many guards are [buffers](Held::into_buffer).
+    buffers: AtomicUsize,
     clients: Pool,
     work: Pool,
     lines: [Line; Account::ALL.len()],
@@ -158,6 +163,7 @@ impl Memory {
             waiting_bytes: AtomicUsize::new(0),
             measure_at_bytes: AtomicUsize::new(UNMEASURED_BYTES_MAX),
             table_bytes_max: AtomicUsize::new(usize::MAX),
+            buffers: AtomicUsize::new(0),
             clients: Pool::new(plan.clients_bytes),
             work: Pool::new(plan.work_bytes),
             lines: Default::default(),
@@ -261,8 +267,10 @@ impl Memory {
     }
 
     /// Whether a client has waited for room so long that one which holds much, and does not read, should be closed.
+    /// Work that only waits for other work is no reason for that.
     pub fn is_starved(&self) -> bool {
-        self.clients.is_starved() || self.work.is_starved()
+        self.clients.is_starved()
+            || (self.work.is_starved() && self.held_bytes(Account::Work) < self.work.size())
     }
 
     /// How many wait for room or for a thread.

@@ -10,10 +10,10 @@ use std::task::{Context, Poll, ready};
 use bytes::{Bytes, BytesMut};
 use futures::Stream;
 use futures::future::BoxFuture;
-use memory::{Account, CHUNK_BYTES, Held, Memory, NoRoom};
+use memory::{Account, CHUNK_BYTES, FREE_ROOM_BYTES, Held, Memory, NoRoom};
 use prost::Message;
 use proto::forward::{ExecuteRequest, ExecuteResponse};
-use shard::{FREE_ROOM_BYTES, Replies};
+use shard::Replies;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use keyspace::across::Reach;
 use keyspace::entry::RequestId;
 use keyspace::{Args, Call, Keyspace, Lack, QuickSearch, Room};
-use memory::NoRoom;
+use memory::{NoRoom, UNCOUNTED_BYTES_MAX};
 use metrics::{Meter, Timed};
 use proto::forward::{Inquiry, KeptReplies, Testimony};
 use raft::ReadError;
@@ -24,8 +24,8 @@ use crate::propose::MOVED_BYTES_MIN;
 use crate::reading::ReadResult;
 use crate::receipts::Expectation;
 use crate::request::{
-    Admission, BlockedNote, Deliveries, Ending, FREE_ROOM_BYTES, Hangups, Measured, Outcome,
-    Receipt, Replies, Request, Segment, SegmentReceiver, Ticket, UnknownCause,
+    Admission, BlockedNote, Deliveries, Ending, Hangups, Measured, Outcome, Receipt, Replies,
+    Request, Segment, SegmentReceiver, Ticket, UnknownCause,
 };
 use crate::shard::Shard;
 use crate::slots::SlotState;
@@ -339,7 +339,8 @@ impl Shard {
         let (mut timed, mut has_room) = (Timed::begin(meter, calls), true);
         let mut put = |reply: Reply<'_>| {
             let size = reply.size();
-            has_room = size.bytes() <= FREE_ROOM_BYTES
+            has_room = size.bytes() <= UNCOUNTED_BYTES_MAX
+                || size.bytes() <= self.memory.free_room_bytes()
                 || (size.copied_bytes <= keyspace::QUICK_BYTES && !self.memory.is_tight());
             if !has_room {
                 return keyspace::take_back_hit();

@@ -139,7 +139,7 @@ pub use self::request::{
     Outcome, Part, Receipt, Request, Response, RunAs, ScriptUser, Seen, Segment, SegmentReceiver,
     Ticket, Transaction, UnknownCause, UserName, each_command_of, outcome_of,
 };
-pub use self::request::{BeyondMemory, FREE_ROOM_BYTES, Replies};
+pub use self::request::{BeyondMemory, Replies};
 pub use self::watch::{
     ExecWatch, Home, Placement, Shadow, Watch, WatchEpoch, WatchFlag, WatchVerdict, WatchedKey,
 };

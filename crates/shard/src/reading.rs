@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use keyspace::{Call, Keyspace, Lack, QUICK_BYTES, Room};
-use memory::{Account, Held, Lane, Memory, NoRoom, SMALL_BYTES_MAX};
+use memory::{Account, FREE_ROOM_BYTES, Held, Lane, Memory, NoRoom, SMALL_BYTES_MAX};
 use metrics::{Meter, Metrics};
 use raft::Unreadable;
 
 use crate::interpreter::{self, OnReply, ReadStore};
-use crate::request::{FREE_ROOM_BYTES, Outcome, Request, Segment};
+use crate::request::{Outcome, Request, Segment};
 use crate::slots::{SlotState, Slots};
 
 /// A request with more bytes, or more reads whose time depends on the data, takes too long for its caller's thread.

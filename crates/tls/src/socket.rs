@@ -158,6 +158,16 @@ impl Socket {
         })
     }
 
+    /// How many they are.
+    pub fn unsent_bytes(&self) -> usize {
+        self.tls.as_ref().map_or(0, |mode| match &mut *mode.lock() {
+            ClientMode::Encrypted(session) => {
+                session.tls.process_new_packets().map_or(0, |state| state.tls_bytes_to_write())
+            }
+            ClientMode::Unknown { .. } | ClientMode::Plain => 0,
+        })
+    }
+
     /// Sends `close_notify` to a TLS client, since some treat a plain end of the stream as a
     /// truncation attack. Best effort: does not wait for the socket.
     pub fn close(&self) {

@@ -210,14 +210,13 @@ impl Client {
             && !self.is_in_turn()
             && self.multi_len.load(Ordering::Relaxed) < 0
             && self.watch_len.load(Ordering::Relaxed) == 0
-            && !self.has_unread_input()
+            && self.unread_bytes() == 0
     }
 
-    /// Whether the socket has unread input.
-    fn has_unread_input(&self) -> bool {
-        let mut byte = [std::mem::MaybeUninit::uninit()];
-        // The socket does not block: an error means that there is no input, or no connection.
-        socket2::SockRef::from(&*self.stream).peek(&mut byte).is_ok_and(|bytes| bytes > 0)
+    /// The input that waits in the socket.
+    pub fn unread_bytes(&self) -> usize {
+        // An error means that there is no connection.
+        rustix::io::ioctl_fionread(&*self.stream).map_or(0, |bytes| bytes as usize)
     }
 
     /// Notes the time of a turn, and its last command.
@@ -417,6 +416,13 @@ impl Client {
     pub fn end_output(&self) {
         // An error means that the socket is gone already.
         let _ = socket2::SockRef::from(&*self.stream).shutdown(std::net::Shutdown::Write);
+    }
+
+    /// For a client that was closed while it sent much. The kernel reopens no window after a shutdown, so without a
+    /// reset the client could wait in its write for ever.
+    pub fn reset_at_close(&self) {
+        // An error means that the socket is gone already.
+        let _ = socket2::SockRef::from(&*self.stream).set_linger(Some(std::time::Duration::ZERO));
     }
 
     /// Closes the connection from any thread: its task sees the end of the stream.

@@ -118,6 +118,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             name: "list",
             complexity: "O(N). Where N is the number of configured users.",
             summary: "Returns all users, as lines of an ACL file.",
+            flags: ADMIN.and(Flags::REPORTS),
             ..SINCE_6
         },
         run: ServerRun::Session(list),
@@ -145,6 +146,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
                 ]),
             )
             .optional()],
+            flags: ADMIN.and(Flags::REPORTS),
             ..SINCE_6
         },
         run: ServerRun::Everywhere(super::acl_log::LOG),

@@ -101,7 +101,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             complexity: "O(N) where N is the number of client connections",
             summary: "Describes the open connections.",
             arity: -2,
-            flags: ADMIN,
+            flags: ADMIN.and(Flags::REPORTS),
             args: client_filter::FILTERS,
             tips: &["nondeterministic_output"],
             ..BASE

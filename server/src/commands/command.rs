@@ -18,6 +18,7 @@ pub(super) const COMMAND: ServerCommand = ServerCommand {
         summary: "Describes all commands.",
         arity: -1,
         tips: &["nondeterministic_output_order"],
+        flags: BASE.flags.and(Flags::REPORTS),
         ..BASE
     },
     run: ServerRun::CommandContainer(SUBCOMMANDS, info_all),
@@ -58,6 +59,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             arity: -2,
             args: &[Arg::new("command-name", ArgKind::String).multiple().optional()],
             tips: &["nondeterministic_output_order"],
+            flags: BASE.flags.and(Flags::REPORTS),
             ..BASE
         },
         run: ServerRun::Node(docs),
@@ -106,6 +108,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             arity: -2,
             args: &[Arg::new("command-name", ArgKind::String).multiple().optional()],
             tips: &["nondeterministic_output_order"],
+            flags: BASE.flags.and(Flags::REPORTS),
             ..BASE
         },
         run: ServerRun::Node(info),

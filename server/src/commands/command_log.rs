@@ -60,7 +60,7 @@ const OF_COMMANDLOG: &[ServerCommand] = &[
             complexity: "O(N) where N is the number of entries returned",
             summary: "Returns the latest commands of a log.",
             arity: 4,
-            flags: ADMIN,
+            flags: ADMIN.and(Flags::REPORTS),
             args: &[Arg::new("count", ArgKind::Integer), TYPE],
             tips: TIPS_OF_GET,
             ..BASE
@@ -115,7 +115,7 @@ const OF_SLOWLOG: &[ServerCommand] = &[
             complexity: "O(N) where N is the number of entries returned",
             summary: "Returns the latest slow commands.",
             arity: -2,
-            flags: ADMIN,
+            flags: ADMIN.and(Flags::REPORTS),
             args: &[Arg::new("count", ArgKind::Integer).optional()],
             tips: TIPS_OF_GET,
             ..BASE

@@ -163,6 +163,7 @@ const QUERIES: &[ServerCommand] = &[
             name: "channels",
             summary: "Lists the channels with subscribers.",
             args: &[Arg::new("pattern", ArgKind::Pattern).optional()],
+            flags: ANYTIME.and(Flags::REPORTS),
             ..QUERY
         },
         run: ServerRun::Node(|node, args| channels(node, Kind::Channel, args)),
@@ -204,6 +205,7 @@ const QUERIES: &[ServerCommand] = &[
             since: "7.0.0",
             summary: "Lists the shard channels with subscribers.",
             args: &[Arg::new("pattern", ArgKind::Pattern).optional()],
+            flags: ANYTIME.and(Flags::REPORTS),
             ..QUERY
         },
         run: ServerRun::Node(|node, args| channels(node, Kind::Shard, args)),

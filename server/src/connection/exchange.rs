@@ -54,6 +54,8 @@ pub struct Exchange {
     connections: Mutex<Connections>,
     /// For the chunks of long requests and replies.
     pub(super) chunks: Arc<Turns>,
+    /// For long pipelines, and for reports on the server.
+    pub(super) commands: Turns,
 }
 
 /// The registered connections, by index.
@@ -75,6 +77,7 @@ impl Exchange {
             outgoing_added: Notify::new(),
             connections: Mutex::default(),
             chunks: Arc::default(),
+            commands: Turns::default(),
         };
         exchange.note_check(&mut exchange.connections.lock(), raft::uptime());
         Arc::new(exchange)

@@ -1,24 +1,20 @@
 //! Reads a client's input, as far as the memory budget has room for it (decision 0051).
 //!
 //! Input is counted after each read, with the copies that its execution will make. The next read waits until that is
-//! reserved, and so does the client. A request that can never fit is skipped as it arrives, and gets an error.
+//! reserved, and so does the client. Among thousands of such clients, even the first read waits. A request that can never fit is skipped as it arrives, and gets an error.
 
 use std::io;
 
 use bytes::{Buf, BytesMut};
-use memory::{Account, CHUNK_BYTES, NoRoom};
+use memory::{Account, CHUNK_BYTES, FREE_ROOM_BYTES, NoRoom, UNCOUNTED_BYTES_MAX};
 use resp::Reply;
-use shard::{FREE_ROOM_BYTES, Hangups, copying};
-use tokio::time::sleep;
+use shard::copying;
 
 use super::Connection;
 use super::buffers::{READ_BYTES, take_buffer};
 use super::stream::{End, stalled_since};
 use crate::clients::Buffer;
 use crate::dispatch::Dispatch;
-
-/// So much input is not counted. It is also the size of a read while memory is tight.
-const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
 
 /// A request is held as input or as a message, in its segment, and in the log's buffer.
 const COPIES: usize = 3;
@@ -30,6 +26,23 @@ const GROWTH: usize = 16;
 const ARGUMENT_BYTES: usize = 32;
 
 impl Connection {
+    /// In a crowd: waits for the memory of the input that has arrived, which stays in the kernel meanwhile.
+    #[cold]
+    pub(super) async fn await_room_to_read(&mut self) -> Result<(), End> {
+        let bytes = self.input.len() + self.stream.buffered_bytes() + self.client().unread_bytes();
+        if bytes <= UNCOUNTED_BYTES_MAX || self.stream.is_handshaking() {
+            return Ok(());
+        }
+        let held = self.dispatch.node.host.memory.nothing(Account::Requests).into_buffer();
+        let held = self.held.insert(held);
+        tokio::select! {
+            biased;
+            // Without it, the request is refused when it grows.
+            _ = held.grow(COPIES * bytes.min(FREE_ROOM_BYTES) + UNCOUNTED_BYTES_MAX) => Ok(()),
+            () = self.stream.left() => Err(End::Closed),
+        }
+    }
+
     /// Appends what has arrived to the input. 0 bytes: the end of the stream. `WouldBlock`: nothing has.
     pub(super) fn try_read(&mut self) -> io::Result<usize> {
         let (len, memory) = (self.input.len(), &self.dispatch.node.host.memory);
@@ -73,19 +86,15 @@ impl Connection {
         self.note_input();
         self.client().buffers.set_stalled_since(0);
         let memory = &self.dispatch.node.host.memory;
-        let held = self.held.get_or_insert_with(|| memory.nothing(Account::Requests));
+        let held = self.held.get_or_insert_with(|| memory.nothing(Account::Requests).into_buffer());
         held.set_resident(len + queued);
-        if needed <= COPIES * FREE_ROOM_BYTES {
+        if needed <= COPIES * memory.free_room_bytes() {
             held.resize(needed.max(held.bytes()));
         } else if needed > held.bytes() && !self.is_skipping {
-            let has_left = async {
-                sleep(Hangups::LONG_WAIT).await;
-                self.stream.closed().await;
-            };
             let grown = tokio::select! {
                 biased;
                 grown = held.grow(needed + CHUNK_BYTES.min(needed / 4)) => grown,
-                () = has_left => return Err(End::Closed),
+                () = self.stream.left() => return Err(End::Closed),
             };
             if grown.is_err() {
                 self.refuse_input();
@@ -136,8 +145,10 @@ impl Connection {
         let resident = self.input.len() + self.queued_bytes();
         let Some(held) = &mut self.held else { return };
         held.set_resident(resident);
+        // A long pipeline must not keep an overdraft from one request to the next.
+        let slack_max = if held.is_overdraft() { needed.min(CHUNK_BYTES) } else { CHUNK_BYTES };
         match is_counted {
-            true if needed + CHUNK_BYTES < held.bytes() => {
+            true if needed + slack_max < held.bytes() => {
                 held.resize(needed);
                 // The rest would keep the whole buffer of a large request.
                 self.input = BytesMut::from(&self.input[..]);

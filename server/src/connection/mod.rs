@@ -18,6 +18,7 @@ mod moving;
 mod pieces;
 mod post;
 mod psync;
+mod reports;
 mod stream;
 mod transaction;
 mod turns;
@@ -35,14 +36,13 @@ use bytes::{Buf, BytesMut};
 use futures::future::BoxFuture;
 use keyspace::command::Flags;
 use keyspace::{KeyRef, PREFETCH_KEYS_MAX};
-use memory::Held;
+use memory::{Held, UNCOUNTED_BYTES_MAX};
 use metrics::stats::count;
 use resp::{ArgVec, Limits, Parser, Reply};
-use shard::{FREE_ROOM_BYTES, Outcome, Replies, Seen, Segment};
+use shard::{Outcome, Replies, Seen, Segment};
 use smallvec::SmallVec;
 use tls::Socket;
 use tokio::net::TcpStream;
-use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use self::buffers::{release_buffer, take_buffer};
@@ -183,6 +183,9 @@ impl Connection {
             count(&self.dispatch.node.metrics.stats.closed_at_output_limit, 1);
         }
         self.stream.close();
+        if self.client().is_closed() && self.input.len() > UNCOUNTED_BYTES_MAX {
+            self.client().reset_at_close();
+        }
         // Others may still hold the client, such as those that send it invalidations.
         self.client().kill();
         self.leave_node();
@@ -280,6 +283,9 @@ impl Connection {
             } else if !readable(&self.stream, self.client()).await? {
                 continue;
             }
+            if self.held.is_none() && self.dispatch.node.host.memory.is_crowded() {
+                Box::pin(self.await_room_to_read()).await?;
+            }
             let read = if self.is_new && self.stream.is_handshaking() {
                 let memory = &self.dispatch.node.host.memory;
                 Box::pin(self.stream.shake_hands(&mut self.input, memory)).await
@@ -300,7 +306,12 @@ impl Connection {
                     self.is_new = false;
                     return Ok(bytes);
                 }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.release_buffers(),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    if !(self.has_input_to_count() || self.stream.has_more_input()) {
+                        self.held = None;
+                    }
+                    self.release_buffers();
+                }
                 Err(error) => return Err(error.into()),
             }
         }
@@ -447,6 +458,7 @@ impl Connection {
 
     /// Executes one request.
     async fn request(&mut self, args: &[&[u8]]) -> Result<StopReason, End> {
+        let mut report_turn = None;
         loop {
             match self.dispatch.request(args) {
                 Action::Done => {}
@@ -460,6 +472,12 @@ impl Connection {
                 }
                 Action::AwaitPost(need) => {
                     if Box::pin(self.await_post(need)).await? {
+                        continue;
+                    }
+                }
+                Action::AwaitReportTurn { asks_others } => {
+                    report_turn = Box::pin(self.await_report_turn(asks_others)).await?;
+                    if report_turn.is_some() {
                         continue;
                     }
                 }
@@ -485,6 +503,8 @@ impl Connection {
             break;
         }
         self.dispatch.end_request();
+        self.count_output();
+        drop(report_turn);
         self.yield_if_slow().await;
         // A large last request is sent at the end of the turn, when the input buffer is free again.
         let is_last = || is_last(args, self.dispatch.input_end);
@@ -503,8 +523,16 @@ impl Connection {
     #[inline]
     fn has_much_output(&self) -> bool {
         let bytes = self.dispatch.out.len();
-        bytes > FREE_ROOM_BYTES
-            && (bytes > OUTPUT_HIGH_BYTES || self.dispatch.node.host.memory.is_tight())
+        let memory = &self.dispatch.node.host.memory;
+        bytes > UNCOUNTED_BYTES_MAX
+            && (bytes > OUTPUT_HIGH_BYTES
+                || (memory.is_tight() && bytes > memory.free_room_bytes()))
+    }
+
+    /// Counts the replies before the connection waits for anything: thousands of others may do the same.
+    #[inline]
+    fn count_output(&mut self) {
+        self.stream.count_output(&self.dispatch.out, &self.dispatch.node);
     }
 
     /// Yields to the thread's other tasks when this client's commands have run for long: a pipeline
@@ -512,13 +540,23 @@ impl Connection {
     async fn yield_if_slow(&mut self) {
         let Dispatch { segment, last, commands, .. } = &self.dispatch;
         let is_slow = last.is_some_and(|spec| !spec.flags.has(Flags::FAST));
-        let reads_clock = segment.request.is_empty() && (is_slow || commands % FAST_COMMANDS == 0);
-        if reads_clock && self.turn_since.get_or_insert_with(Instant::now).elapsed() > self.turn_max
-        {
+        let is_queuing = !segment.request.is_empty();
+        let is_due = match is_queuing {
+            // What queued commands cost comes later.
+            true => commands % FAST_COMMANDS == 0,
+            false => {
+                (is_slow || commands % FAST_COMMANDS == 0)
+                    && self.turn_since.get_or_insert_with(Instant::now).elapsed() > self.turn_max
+            }
+        };
+        if is_due {
             self.dispatch.pause_meter();
-            yield_now().await;
-            self.dispatch.refresh(unix_ms());
+            // Boxed, or every connection's future would have room for it.
+            Box::pin(self.sink.0.commands.next()).await;
             self.turn_since = None;
+            if !is_queuing {
+                self.dispatch.refresh(unix_ms());
+            }
         }
     }
 
@@ -564,6 +602,8 @@ impl Connection {
         if self.dispatch.segment.request.is_empty() {
             return Ok(());
         }
+        // No account has an empty buffer.
+        release_buffer(self.dispatch.out.buffer());
         self.confirm().await?;
         self.note_execution();
         let dispatch = &mut self.dispatch;
@@ -645,6 +685,7 @@ impl Connection {
             }
             _ => dispatch.output().append(&mut segment.response.out),
         }
+        self.count_output();
     }
 
     /// Writes all replies.

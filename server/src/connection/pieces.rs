@@ -31,7 +31,9 @@ impl Connection {
                 Outcome::Partial(records) => {
                     (first, records_max) = (first + records as usize, 4 * records as usize)
                 }
-                Outcome::Done if may_grow && piece.response.out.len() <= OUTPUT_HIGH_BYTES => {
+                Outcome::Done
+                    if may_grow && piece.response.out.len() <= self.doubled_bytes_max() =>
+                {
                     (first, records_max) = (first + sent, all.min(2 * records_max));
                 }
                 Outcome::Done => first += sent,
@@ -47,6 +49,8 @@ impl Connection {
             } else if self.has_much_output() {
                 self.write().await?;
             }
+            self.release_buffers();
+            self.sink.0.commands.next().await;
             piece.clear();
             piece.request = whole.request.piece(first, records_max);
             (piece.request.needs_all_slots, sent) = (needs_all_slots, piece.request.records());
@@ -54,5 +58,11 @@ impl Connection {
         }
         (whole.response.outcome, whole.usual_room) = (Outcome::Done, piece.usual_room);
         Ok(())
+    }
+
+    /// After a piece with so many bytes of replies, there is room for one of twice the size.
+    fn doubled_bytes_max(&self) -> usize {
+        let memory = &self.dispatch.node.host.memory;
+        if memory.is_tight() { memory.free_room_bytes() / 2 } else { OUTPUT_HIGH_BYTES }
     }
 }

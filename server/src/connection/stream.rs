@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use memory::{Account, Lane, Memory};
+use memory::{Account, Held, Lane, Memory, UNCOUNTED_BYTES_MAX};
 use metrics::stats::count;
 use settings::OutputClass;
-use shard::Replies;
+use shard::{Hangups, Replies};
 use tls::Socket;
 use tokio::task::{coop, yield_now};
 use tokio::time::{sleep, timeout};
@@ -61,12 +61,19 @@ pub struct ClientStream {
     buffered: Buffered,
     /// Those of its thread for long replies.
     turns: Arc<Turns>,
+    /// The replies that have yet to be written, unless they are few.
+    output: Option<Held>,
 }
 
 impl ClientStream {
     /// For a socket of which nothing was read.
     pub fn new(socket: Socket, turns: Arc<Turns>) -> ClientStream {
-        ClientStream { socket: Arc::new(socket), buffered: Buffered::default(), turns }
+        ClientStream {
+            socket: Arc::new(socket),
+            buffered: Buffered::default(),
+            turns,
+            output: None,
+        }
     }
 
     /// Called before a read: a client with much buffered input yields to the others of its thread.
@@ -91,6 +98,11 @@ impl ClientStream {
             return self.socket.try_read_buf(input);
         }
         Ok(self.buffered.take(input))
+    }
+
+    /// The input that has left the socket, but was not read yet.
+    pub fn buffered_bytes(&self) -> usize {
+        self.buffered.len
     }
 
     /// Whether the last read has probably left input behind.
@@ -134,6 +146,19 @@ impl ClientStream {
         read
     }
 
+    /// Counts these replies until they are written.
+    #[inline]
+    pub fn count_output(&mut self, out: &Replies, node: &Node) {
+        if out.len() > UNCOUNTED_BYTES_MAX {
+            self.charge(out.uncharged_bytes(), node);
+        }
+    }
+
+    fn charge(&mut self, bytes: usize, node: &Node) {
+        let buffer = || node.host.memory.charge(Account::Replies, 0).into_buffer();
+        self.output.get_or_insert_with(buffer).resize(bytes);
+    }
+
     /// Writes all of `out`. Waits for a client that does not read, which is the back-pressure on
     /// it, until the time of its output limit has passed.
     pub async fn write(
@@ -144,6 +169,7 @@ impl ClientStream {
     ) -> Result<(), End> {
         // It needs another turn when no more than this is left.
         let (all, mut turn_end) = (out.len() as u64, out.len());
+        self.count_output(out, node);
         while !out.is_empty() || self.socket.has_unsent_bytes() {
             if out.len() <= turn_end && out.len() > PROMPT_BYTES_MAX {
                 Box::pin(self.turns.next()).await;
@@ -164,16 +190,25 @@ impl ClientStream {
             }
         }
         out.clear();
+        self.output = None;
         count(&node.metrics.stats.output_bytes, all);
         count(&node.metrics.stats.replies, u64::from(all > 0));
         Ok(())
     }
 
     /// Counts the replies for as long as their client does not read.
-    async fn stall(&mut self, out: &Replies, node: &Node, session: &Session) -> Result<(), End> {
-        let buffers = &session.client.buffers;
-        let _held = node.host.memory.charge(Account::Replies, out.uncharged_bytes());
-        buffers.set(Buffer::Output, out.len());
+    async fn stall(
+        &mut self,
+        out: &mut Replies,
+        node: &Node,
+        session: &Session,
+    ) -> Result<(), End> {
+        let (buffers, encrypted_bytes) = (&session.client.buffers, self.socket.unsent_bytes());
+        if node.host.memory.is_tight() {
+            out.shrink();
+        }
+        self.charge(out.uncharged_bytes() + encrypted_bytes, node);
+        buffers.set(Buffer::Output, out.len() + encrypted_bytes);
         buffers.set_stalled_since(stalled_since(node, session, base::unix_ms()));
         let writable = self.writable(node, session).await;
         buffers.set(Buffer::Output, 0);
@@ -198,6 +233,10 @@ impl ClientStream {
                 biased;
                 writable = &mut writable => {
                     let written_in_time = writable.map_err(|_| {
+                        tracing::warn!(
+                            client = session.client.id,
+                            "closed a client: it has not read for the time of client-output-buffer-limit"
+                        );
                         count(&node.metrics.stats.closed_at_output_limit, 1);
                         End::Closed
                     });
@@ -255,6 +294,12 @@ impl ClientStream {
         while !self.socket.is_left().await {
             sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    /// The same for a short wait, which a client that has closed only its sending side may outlast.
+    pub async fn left(&self) {
+        sleep(Hangups::LONG_WAIT).await;
+        self.closed().await;
     }
 
     /// Resolves when the client has disconnected. The end of the stream comes after its input, so that is buffered.

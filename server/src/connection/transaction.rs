@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use memory::{FREE_ROOM_BYTES, Memory, NoRoom};
 use resp::Reply;
 use shard::{Watch, WatchedKey};
 
+use super::reports::is_nearly_full;
 use super::stream::End;
 use super::{Connection, readable};
 use crate::clients::name_bytes;
@@ -73,9 +75,18 @@ impl Connection {
                         unreachable!("the same lookup found it when it was queued")
                     };
                     let mut scope = Scope { session: &mut *session, node: &*node, now_ms: *now_ms };
+                    let (memory, own_bytes) =
+                        (&node.host.memory, args.iter().map(|it| it.len()).sum());
                     for reply in command.answer_in_multi(&mut scope, &args).await {
-                        reply.encode(session.protocol, out.buffer());
+                        let protocol = scope.session.protocol;
+                        out.put(
+                            &within_memory(reply, own_bytes, out.len(), memory),
+                            protocol,
+                            memory,
+                        );
                     }
+                    self.count_output();
+                    tokio::task::coop::consume_budget().await;
                 }
             }
         }
@@ -123,4 +134,17 @@ impl Connection {
         self.dispatch.check_lease();
         Ok(Reply::OK)
     }
+}
+
+/// The reply to one of a transaction's server commands, whose arguments have `own_bytes`. Those with long replies have no
+/// effect, so they may fail in the middle of it.
+fn within_memory<'r>(
+    reply: Reply<'r>,
+    own_bytes: usize,
+    earlier_bytes: usize,
+    memory: &Memory,
+) -> Reply<'r> {
+    let is_long =
+        earlier_bytes > FREE_ROOM_BYTES && reply.size().bytes() > own_bytes + NoRoom::TEXT.len();
+    if is_long && is_nearly_full(memory) { Reply::error(NoRoom::TEXT) } else { reply }
 }

@@ -63,6 +63,11 @@ pub enum Action {
     Ask,
     /// Wait until messages can be exchanged with the other processes, then offer the same request again.
     AwaitPost(Need),
+    /// Wait until a report on the server may be built, then offer the same request again.
+    AwaitReportTurn {
+        /// It collects its parts from the other processes.
+        asks_others: bool,
+    },
     /// Finish the pending segment, which is this request.
     Finish,
     /// Await this result, which may take as long as the client asked for, and reply with it.
@@ -86,7 +91,12 @@ impl Action {
     fn is_delay(&self) -> bool {
         matches!(
             self,
-            Action::Flush | Action::CatchUp | Action::Ask | Action::AwaitPost(_) | Action::Pause
+            Action::Flush
+                | Action::CatchUp
+                | Action::Ask
+                | Action::AwaitPost(_)
+                | Action::AwaitReportTurn { .. }
+                | Action::Pause
         )
     }
 }
@@ -143,6 +153,8 @@ pub struct Dispatch {
     has_caught_up: bool,
     /// The same for [`Action::Ask`].
     has_asked: bool,
+    /// The same for [`Action::AwaitReportTurn`].
+    has_report_turn: bool,
     /// Whether this turn has found that it can publish.
     can_publish: bool,
     /// Keys that a tracking client reads, whose values may come from another replica.
@@ -178,6 +190,7 @@ impl Dispatch {
             sent_to_monitors: false,
             has_caught_up: false,
             has_asked: false,
+            has_report_turn: false,
             can_publish: false,
             pending_invalidations: PendingInvalidations::default(),
             may_log_requests: false,
@@ -234,8 +247,11 @@ impl Dispatch {
         let action = match self.admit(args) {
             Ok((row, target)) => {
                 let action = self.run_with_text(row, target, args);
-                self.admitted =
-                    matches!(action, Action::Flush | Action::CatchUp | Action::Ask).then_some(row);
+                self.admitted = matches!(
+                    action,
+                    Action::Flush | Action::CatchUp | Action::Ask | Action::AwaitReportTurn { .. }
+                )
+                .then_some(row);
                 if self.may_log_requests && !action.is_delay() {
                     self.log(self.node.metrics.large_request(row.spec(), args));
                 }
@@ -252,7 +268,8 @@ impl Dispatch {
     /// Resets the state that applied only to this request. Its reply may still be pending.
     pub fn end_request(&mut self) {
         self.commands += 1;
-        (self.sent_to_monitors, self.has_caught_up, self.has_asked) = (false, false, false);
+        (self.sent_to_monitors, self.has_caught_up, self.has_asked, self.has_report_turn) =
+            Default::default();
         if self.session.reply_mode == ReplyMode::Skip {
             self.session.reply_mode = ReplyMode::On;
         }

@@ -82,6 +82,8 @@ impl Dispatch {
         let uses_replica = ordered && !command.spec.flags.has(Flags::MAY_REPLICATE);
         if uses_replica && let Some(action) = self.catch_up_once() {
             return action;
+        } else if command.spec.flags.has(Flags::REPORTS) && !self.has_report_turn {
+            return self.before_report(command);
         }
         if ordered {
             // The command may return what was measured.
@@ -139,6 +141,16 @@ impl Dispatch {
                 unreachable!("handled above, or refused")
             }
         }
+    }
+
+    /// Must be the last wait: all who have passed it would run together after another one.
+    fn before_report(&mut self, command: &ServerCommand) -> Action {
+        if !self.segment.request.is_empty() {
+            return Action::Flush;
+        }
+        (self.has_report_turn, self.has_caught_up) = (true, true);
+        let is_everywhere = matches!(command.run, ServerRun::Everywhere(_));
+        Action::AwaitReportTurn { asks_others: is_everywhere && self.node.pubsub.is_shared() }
     }
 
     /// Sends pending messages before the reply that ends a subscription. Afterwards, the client

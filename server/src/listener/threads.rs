@@ -30,7 +30,7 @@ const SHARED_CLIENTS_MAX: usize = 256;
 
 /// What the kernel buffers for a client beyond the bytes on the wire. It counts against the limit of the process.
 #[cfg(target_os = "linux")]
-const UNSENT_BYTES_MAX: u32 = 512 << 10;
+const UNSENT_BYTES_MAX: u32 = 32 << 10;
 
 /// A connection that no thread serves yet.
 pub(super) enum Arrival {

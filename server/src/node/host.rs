@@ -18,6 +18,9 @@ use super::starting::Starting;
 use crate::process::threads::{ClientThreads, cores};
 use crate::pubsub::{Peer, Post};
 
+/// CLIENT LIST of ten thousand clients has 4 MB at each machine, and is copied several times.
+const REPORTS_MAX: usize = 2;
+
 /// See the module's documentation. The default is for one node.
 pub struct Host {
     /// The first address for clients, if the process is a machine.
@@ -41,6 +44,8 @@ pub struct Host {
     pub(crate) simulation: Option<Arc<dyn Simulation>>,
     /// A permit for each node that loads its data.
     pub(crate) loading: Arc<Semaphore>,
+    /// A permit for each command that collects a report from all processes.
+    pub(crate) reports: Arc<Semaphore>,
     /// Held during periodic work that blocks, so that all nodes together need one thread for it.
     pub(crate) chores: tokio::sync::Mutex<()>,
     /// Each node that a machine had at its start has come as far as it can, or has failed.
@@ -123,6 +128,7 @@ impl Host {
             siblings: Siblings::default(),
             threads: ClientThreads::default(),
             loading: Arc::new(Semaphore::new(cores().max(2))),
+            reports: Arc::new(Semaphore::new(REPORTS_MAX)),
             chores: tokio::sync::Mutex::default(),
             obstacle: Mutex::default(),
             nodes: Mutex::default(),

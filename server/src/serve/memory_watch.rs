@@ -6,11 +6,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use base::{tick, unix_ms};
-use memory::{Account, Plan};
+use memory::{Account, FREE_ROOM_BYTES, Plan};
 use metrics::stats::count;
 use tokio::time::{Instant, sleep};
 
-use crate::clients::Client;
+use crate::clients::{Buffer, Client};
 use crate::node::Node;
 
 /// Interval of the measurements, and the shortest one under pressure.
@@ -24,6 +24,10 @@ const STALLED_WHEN_SHORT_MS_MIN: u64 = 1_000;
 
 /// Closing a client with less would not help.
 const STALLED_BYTES_MIN: usize = 4 << 10;
+
+/// Nor would closing one with less than this, unless all such together have this share of the memory for clients.
+const LARGE_BYTES_MIN: usize = 1 << 20;
+const STALLED_ONE_IN: usize = 16;
 
 /// The longest read ends within this time.
 const RELEASE_MAX: Duration = Duration::from_secs(20);
@@ -84,15 +88,22 @@ fn evict(nodes: &[Arc<Node>], clients_max: usize, plan: &Plan) {
     let is_needed =
         plan.is_short || nodes.first().is_some_and(|node| node.host.memory.is_starved());
     let (mut wanted, now_ms) = (if is_needed { plan.work_bytes } else { 0 }, unix_ms());
-    for (bytes, client, node) in clients {
+    let has_stalled = |bytes: usize, client: &Client| {
         // A subscriber cannot be slowed.
         let is_urgent = plan.is_short || client.listens();
         let stalled_ms_min = if is_urgent { STALLED_WHEN_SHORT_MS_MIN } else { STALLED_MS_MIN };
+        bytes >= STALLED_BYTES_MIN && client.buffers.stalled_ms(now_ms) >= stalled_ms_min
+    };
+    let stalled = clients.iter().filter(|(bytes, client, _)| has_stalled(*bytes, client));
+    let small_bytes: usize =
+        stalled.map(|(bytes, ..)| *bytes).filter(|bytes| *bytes < LARGE_BYTES_MIN).sum();
+    let are_small_many = plan.is_short || small_bytes >= plan.clients_bytes / STALLED_ONE_IN;
+    for (bytes, client, node) in clients {
         let why = if excess > 0 {
             "the clients' buffers exceed maxmemory-clients"
         } else if wanted > 0
-            && bytes >= STALLED_BYTES_MIN
-            && client.buffers.stalled_ms(now_ms) >= stalled_ms_min
+            && has_stalled(bytes, &client)
+            && (bytes >= LARGE_BYTES_MIN || are_small_many || may_overdraw(&client))
         {
             "it has stalled, and others need its memory"
         } else {
@@ -103,6 +114,11 @@ fn evict(nodes: &[Arc<Node>], clients_max: usize, plan: &Plan) {
         client.kill();
         (excess, wanted) = (excess.saturating_sub(bytes), wanted.saturating_sub(bytes));
     }
+}
+
+/// Whether its unfinished request may have one of the few overdrafts.
+fn may_overdraw(client: &Client) -> bool {
+    client.buffers.bytes(Buffer::Input) + client.buffers.bytes(Buffer::Queued) > FREE_ROOM_BYTES
 }
 
 impl Node {

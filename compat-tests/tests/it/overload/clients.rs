@@ -72,6 +72,43 @@ fn maxmemory_clients_closes_the_largest_client_that_may_be_evicted() {
 }
 
 #[test]
+fn a_client_that_is_evicted_while_it_sends_does_not_wait_for_ever() {
+    let node = Standalone::start(&["maxmemory-clients=10mb"]);
+    let value = "x".repeat(60 * MB);
+    for _ in 0..20 {
+        let error = node.client().try_call(&["SET", "k", &value]).expect_err("it is evicted");
+        assert!(compat_tests::client::is_closed(&error), "{error}");
+    }
+}
+
+#[test]
+#[ignore = "cargo xtask long"]
+fn a_stalled_client_is_closed_only_if_that_helps_others() {
+    let node = Standalone::start(&["memory-limit=400mb"]);
+    let [mut observer, mut idle, mut stalled, mut waiting] = [(); 4].map(|()| node.client());
+    idle.call(&["MULTI"]);
+    idle.call(&["SET", "small", &"x".repeat(8_000)]);
+    let mut set = Vec::new();
+    resp::request(&["SET", "k", &"x".repeat(60 * MB)], &mut set);
+    stalled.send(&set[..59 * MB]).expect("it is open");
+    let has_waiter =
+        || !http::get(node.port, "/metrics").unwrap().contains("\nringfort_memory_waiters 0");
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while info(&mut waiting, "evicted_clients") == 0 {
+                // It gives up long before the other one counts as stalled.
+                let _ = node.client().try_call(&["SET", "k", &"x".repeat(30 * MB)]);
+            }
+        });
+        wait::until_true("a client to wait", LIMIT, has_waiter);
+    });
+    wait::until_true("the large client's eviction", LIMIT, || {
+        info(&mut observer, "mem_clients_normal") < MB
+    });
+    assert!(matches!(idle.call(&["EXEC"]), resp::Value::Array(_)));
+}
+
+#[test]
 fn strangers_cannot_keep_the_memory_that_a_user_needs() {
     let node = Standalone::start(&["memory-limit=200mb", "requirepass=secret"]);
     let (mut user, mut request) = (node.client(), Vec::new());

@@ -1,6 +1,7 @@
 //! No client can take a machine down. `cargo xtask faults overload` runs the cases at full size, and times them.
 
 mod clients;
+mod crowds;
 mod full;
 mod long_replies;
 mod machines;

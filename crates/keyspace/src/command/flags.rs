@@ -109,6 +109,8 @@ impl Flags {
     /// Not in Redis: lets later commands return stored data that they could not before, and needs no memory for that
     /// (RENAME, XGROUP CREATE).
     pub const EXPOSES: Flags = Flags(1 << 46);
+    /// Not in Redis: a server command whose reply may be much longer than its request (CLIENT LIST, COMMAND).
+    pub const REPORTS: Flags = Flags(1 << 47);
 
     /// The union of both.
     pub const fn and(self, other: Flags) -> Flags {

@@ -4,7 +4,8 @@
 //! 1. The pool has room. Small reservations have some more, also if another account has filled it.
 //! 2. Nobody else overdraws the pool, and the process has the memory. So one request of any size goes on at a time,
 //!    and requests that grow step by step cannot wait for each other for ever. It leaves room for a request of
-//!    another node that was just refused: such a request cannot wait here, and is sent again.
+//!    another node that was just refused: such a request cannot wait here, and is sent again. Small reservations that
+//!    grow have [`SMALL_OVERDRAFTS_MAX`] overdrafts of their own.
 //! 3. It has waited for [`PATIENCE`], and the process has more memory than it was advised to.
 //! 4. It is for replies, has waited as long, only requests overdraw the pool, and the process has twice the memory. A
 //!    request keeps its memory until it has its replies, so those must not wait for requests.
@@ -28,6 +29,9 @@ pub const SMALL_BYTES_MAX: usize = 4 << 20;
 
 /// Small reservations may exceed the pool by this share of it. Each account may always have as much.
 const SMALL_ONE_IN: usize = 4;
+
+/// So many small reservations that grow may overdraw the pool. Thousands of half-read requests may have filled it.
+const SMALL_OVERDRAFTS_MAX: usize = 8;
 
 /// A guess leaves this share of the free memory, which may shrink until it is reserved.
 const KEPT_FREE_ONE_IN: usize = 4;
@@ -54,6 +58,7 @@ impl NoRoom {
         once, or give the machine more memory";
 }
 
+#[derive(Default)]
 pub(crate) struct Pool {
     size: AtomicUsize,
     waiters: AtomicUsize,
@@ -61,7 +66,8 @@ pub(crate) struct Pool {
     starved: AtomicUsize,
     /// The reservations that may exceed it.
     overdrafts: AtomicUsize,
-    /// How many of them have ended.
+    small_overdrafts: AtomicUsize,
+    /// How many of both have ended.
     ended_overdrafts: AtomicUsize,
     /// The last refusal of [`Memory::reserve_now`], and its time.
     claim: parking_lot::Mutex<Option<(usize, Instant)>>,
@@ -70,8 +76,7 @@ pub(crate) struct Pool {
 
 impl Pool {
     pub(crate) fn new(size: usize) -> Pool {
-        let (waiters, starved, overdrafts, ended_overdrafts, claim, released) = Default::default();
-        Pool { size: size.into(), waiters, starved, overdrafts, ended_overdrafts, claim, released }
+        Pool { size: size.into(), ..Pool::default() }
     }
 
     #[inline]
@@ -95,6 +100,11 @@ impl Pool {
         self.claim.lock().filter(|(_, at)| at.elapsed() < CLAIM_MAX).map_or(0, |(bytes, _)| bytes)
     }
 
+    fn end_small_overdraft(&self) {
+        self.small_overdrafts.fetch_sub(1, Ordering::SeqCst);
+        self.ended_overdrafts.fetch_add(1, Ordering::Relaxed);
+    }
+
     fn note_release(&self) {
         if self.waiters() > 0 {
             self.released.notify_waiters();
@@ -105,8 +115,8 @@ impl Pool {
 /// The waiters of one account. They never queue behind those of another.
 #[derive(Default)]
 pub(crate) struct Line {
-    /// For small reservations, for others, and for those that grow. Only the holder of one asks for room.
-    queues: [Mutex<()>; 3],
+    /// For small reservations and for others, each new or growing. Only the holder of one asks for room.
+    queues: [[Mutex<()>; 2]; 2],
     /// Its part of the overdrafts of its pool.
     overdrafts: AtomicUsize,
 }
@@ -170,6 +180,8 @@ pub struct Held {
     /// So much of a reservation is known to be allocated.
     resident_bytes: usize,
     overdraws: bool,
+    has_small_overdraft: bool,
+    is_buffer: bool,
 }
 
 impl Memory {
@@ -278,7 +290,22 @@ impl Held {
             is_reserved: true,
             resident_bytes: 0,
             overdraws: false,
+            has_small_overdraft: false,
+            is_buffer: false,
         }
+    }
+
+    /// Counts it as a client's buffer, which may grow to the [free room](Memory::free_room_bytes) without waiting.
+    pub fn into_buffer(mut self) -> Held {
+        let is_new = !std::mem::replace(&mut self.is_buffer, true);
+        self.memory.buffers.fetch_add(is_new.into(), Ordering::Relaxed);
+        self
+    }
+
+    /// Whether others may be waiting for it to shrink, since only a few can exceed the pool.
+    #[inline]
+    pub fn is_overdraft(&self) -> bool {
+        self.overdraws || self.has_small_overdraft
     }
 
     /// How much it is.
@@ -325,6 +352,9 @@ impl Held {
                 pool.overdrafts.fetch_sub(1, Ordering::SeqCst);
                 pool.ended_overdrafts.fetch_add(1, Ordering::Relaxed);
             }
+            if std::mem::take(&mut self.has_small_overdraft) {
+                pool.end_small_overdraft();
+            }
             pool.note_release();
         } else if memory.all_held_bytes() > memory.measure_at_bytes.load(Ordering::Relaxed) {
             memory.measure();
@@ -349,10 +379,11 @@ impl Held {
         }
         let (_waits, mut since) = (Counted::on(&pool.waiters), Instant::now());
         let _keeps = Counted::as_many(&memory.waiting_bytes, self.bytes);
-        let queue = if is_small { 0 } else { 1 + usize::from(self.bytes > SMALL_BYTES_MAX) };
-        let _first = match self.overdraws {
+        let grows = self.bytes > if is_small { 0 } else { SMALL_BYTES_MAX };
+        let queue = &memory.lines[self.account as usize].queues[usize::from(is_small)];
+        let _first = match self.overdraws || (is_small && self.has_small_overdraft) {
             true => None,
-            false => Some(memory.lines[self.account as usize].queues[queue].lock().await),
+            false => Some(queue[usize::from(grows)].lock().await),
         };
         if !is_small {
             since = Instant::now();
@@ -487,7 +518,15 @@ impl Held {
                 pool.overdrafts.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).is_ok();
             own.fetch_add(self.overdraws.into(), Ordering::SeqCst);
         }
+        if self.overdraws && std::mem::take(&mut self.has_small_overdraft) {
+            pool.end_small_overdraft();
+        } else if !self.is_overdraft() && self.bytes > 0 && bytes <= SMALL_BYTES_MAX {
+            let add = |count| (count < SMALL_OVERDRAFTS_MAX || is_overdue).then_some(count + 1);
+            self.has_small_overdraft =
+                pool.small_overdrafts.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).is_ok();
+        }
         let is_granted = self.overdraws
+            || (self.has_small_overdraft && bytes <= SMALL_BYTES_MAX)
             || (is_impatient
                 && self.account != Account::Work
                 && used + more <= plan.clients_bytes_max);
@@ -501,6 +540,9 @@ impl Held {
 impl Drop for Held {
     fn drop(&mut self) {
         self.resize(0);
+        if self.is_buffer {
+            self.memory.buffers.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 }
 

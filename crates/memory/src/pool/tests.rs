@@ -56,6 +56,20 @@ async fn a_request_that_overdraws_the_pool_gets_the_room_for_its_replies() {
 }
 
 #[tokio::test]
+async fn small_requests_that_have_filled_the_pool_can_grow() {
+    let memory = memory();
+    let begin = || memory.reserve(Account::Requests, MB).now_or_never().map(Result::unwrap);
+    let begun: Vec<Held> = std::iter::from_fn(begin).collect();
+    let mut newcomer = pin!(memory.reserve(Account::Requests, MB));
+    assert!(poll!(&mut newcomer).is_pending());
+    let finish = |mut held: Held| async move { held.grow(3 * MB).await };
+    let finished =
+        timeout(SILENCE_MAX / 2, futures::future::join_all(begun.into_iter().map(finish)));
+    assert!(finished.await.unwrap().iter().all(Result::is_ok));
+    assert_eq!(memory.clients.small_overdrafts.load(Ordering::SeqCst), 0);
+}
+
+#[tokio::test]
 async fn requests_that_grow_do_not_wait_for_each_other_for_ever() {
     let memory = memory();
     let grow = |_| async {

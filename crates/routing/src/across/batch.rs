@@ -85,9 +85,7 @@ fn learn_from(attempt: &Attempt<'_>, places: &mut [Place]) -> Option<Stop> {
     if !refused.is_empty() {
         router.batches.queue.note_refused(refused);
     }
-    if let [only] = places {
-        only.seat.member.wanted.clone_from(&attempt.wanted);
-    }
+    places.iter_mut().for_each(|place| place.seat.member.wanted.clone_from(&attempt.wanted));
     let mut blamed = Reach::default();
     for (index, Place { seat: Seat { member, .. }, met, .. }) in places.iter_mut().enumerate() {
         if mispredicted.is_some() {
@@ -174,6 +172,8 @@ fn verdict_after(router: &Router, trouble: Trouble, place: &mut Place, is_alone:
     let adds_data = shards.contains(&shard) && member.needs_memory;
     match status {
         Status::TooLarge | Status::NoMemory if is_alone && member.may_divide() => Verdict::Apart,
+        // A crowd of long pipelines would otherwise fail once more, one after the other, before any gets a reply.
+        Status::TooLarge if member.may_divide() && !member.wanted.is_empty() => Verdict::Apart,
         Status::NoMemory if is_alone => Verdict::Troubled(shard, status),
         Status::TooLarge
             if is_alone && member.wanted.values().max().is_some_and(|it| *it <= STEP_BYTES_MAX) =>

@@ -53,7 +53,7 @@ pub use self::hold::HoldError;
 pub(crate) use self::steps::encoded;
 use self::trouble::Trouble;
 use crate::batches::{Member, Verdict};
-use crate::execute::room::Denial;
+use crate::execute::room::{Denial, note_replies};
 use crate::execute::{HUNG_UP, LOCKED, Refused};
 use crate::router::Router;
 
@@ -187,7 +187,11 @@ impl Router {
             drop(turn);
             member = returned;
             match verdict {
-                Verdict::Executed => return Ok(Ok(member.into_segment())),
+                Verdict::Executed => {
+                    let mut segment = member.into_segment();
+                    note_replies(&mut segment, 0);
+                    return Ok(Ok(segment));
+                }
                 Verdict::Killed(error) => return Ok(Ok(fail(member, Outcome::Done, error))),
                 Verdict::Refused(error) => return Ok(Err(member.refused(Outcome::Done, error))),
                 Verdict::Unknown => {

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use base::level;
 use memory::{Held, SMALL_BYTES_MAX};
-use shard::{FREE_ROOM_BYTES, Hangups, ReplySink};
+use shard::{Hangups, ReplySink};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::batches::{Member, Seat};
+use crate::batches::{Member, SHARED_REPLIES_BYTES_MAX, Seat};
 use crate::execute::room::{Denial, GROWTH, reserve, with_growth};
 use crate::router::Router;
 
-/// The usual limit for several members, and for one. They are not reserved: a node has only a few batches at a time.
-const SHARED_BYTES_MAX: usize = 8 << 20;
+/// The usual limit for a member that is alone. Like that for several, it is not reserved: a node has only a few batches
+/// at a time.
 const OWN_BYTES_MAX: usize = SMALL_BYTES_MAX / 2;
 
 /// A coordinator holds replies as they have arrived, decoded, and in the chunks for their client.
@@ -54,10 +54,10 @@ impl ReplyLimits {
                 0
             }
             count if router.shard.memory().is_tight() => {
-                (count * FREE_ROOM_BYTES).min(SHARED_BYTES_MAX)
+                (count * router.shard.memory().free_room_bytes()).min(SHARED_REPLIES_BYTES_MAX)
             }
             1 => OWN_BYTES_MAX,
-            _ => SHARED_BYTES_MAX,
+            _ => SHARED_REPLIES_BYTES_MAX,
         };
         ReplyLimits {
             usual,

@@ -130,6 +130,11 @@ impl Member {
         self.segment.as_ref().map_or(0, |segment| segment.request.bytes())
     }
 
+    /// A guess from the last replies to its connection.
+    pub(crate) fn expected_reply_bytes(&self) -> usize {
+        self.segment.as_ref().map_or(0, |segment| segment.usual_room)
+    }
+
     /// Whether its batch may occupy a thread for long.
     pub(crate) fn is_large(&self) -> bool {
         shard::is_large(self.bytes(), self.reach.keys.len())

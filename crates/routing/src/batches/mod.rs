@@ -20,7 +20,7 @@ pub(crate) use self::lines::{Demand, Turn, Woken};
 pub(crate) use self::member::{Member, Verdict};
 use self::pace::Pace;
 use self::waiting::Queue;
-pub(crate) use self::waiting::{SLOW_AFTER, Seat, State};
+pub(crate) use self::waiting::{SHARED_REPLIES_BYTES_MAX, SLOW_AFTER, Seat, State};
 
 /// See the module's documentation.
 pub(crate) struct Batches {

@@ -27,6 +27,9 @@ const CONTENDED_SLOW_AFTER: Duration = Duration::from_millis(500);
 /// Members that need a runner in one batch. They run one after the other, while all their keys are locked.
 const UNPLANNED_MAX: usize = 64;
 
+/// What one shard may reply to a batch of several members.
+pub(crate) const SHARED_REPLIES_BYTES_MAX: usize = 8 << 20;
+
 /// A member with the way back to its client.
 pub(crate) struct Seat {
     pub(crate) member: Member,
@@ -210,6 +213,7 @@ impl State {
         };
         let home = first.shards.iter().copied().max_by_key(rank)?;
         let (mut seats, mut bytes, mut unplanned) = (Vec::<Seat>::new(), 0, 0);
+        let mut reply_bytes = 0;
         for seat in std::mem::take(waiting) {
             let member = &seat.member;
             // A member that locks whole shards needs all of them, and would make the others need them too.
@@ -222,10 +226,12 @@ impl State {
             let joins = seats.first().is_none_or(|first| {
                 !is_apart(&first.member)
                     && bytes + member.bytes() <= bytes_max
+                    && reply_bytes + member.expected_reply_bytes() <= SHARED_REPLIES_BYTES_MAX
                     && unplanned < UNPLANNED_MAX
             });
             if joins && fits(&seat, home) {
                 bytes += member.bytes();
+                reply_bytes += member.expected_reply_bytes();
                 unplanned += usize::from(member.planned.is_none());
                 seats.push(seat);
             } else {

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use memory::{Account, Held, Memory, NoRoom};
-use shard::{FREE_ROOM_BYTES, Hangups, Outcome, ReplySink, Segment, Ticket};
+use memory::{Account, FREE_ROOM_BYTES, Held, Memory, NoRoom, UNCOUNTED_BYTES_MAX};
+use shard::{Hangups, Outcome, ReplySink, Segment, Ticket};
 use tokio::time::{sleep, timeout};
 
 /// A pipeline gets more room only for a single reply. Its client reads these before the next ones are computed.
@@ -37,8 +37,18 @@ impl Room {
         }
         let usual = Some(segment.usual_room).filter(|bytes| *bytes > FREE_ROOM_BYTES);
         let held = usual.and_then(|bytes| memory.reserve_if_ample(Account::Replies, bytes));
-        segment.request.room = held.as_ref().map_or(FREE_ROOM_BYTES, Held::bytes);
-        Room { held, is_given: false }
+        let room = held.as_ref().map_or_else(|| memory.free_room_bytes(), Held::bytes);
+        // Thousands of requests may get their free room at once.
+        let is_counted = segment.usual_room > UNCOUNTED_BYTES_MAX
+            && room == FREE_ROOM_BYTES
+            && segment.request.blocking().is_none();
+        segment.request.room = room;
+        let counted = || {
+            let mut held = memory.nothing(Account::Replies).into_buffer();
+            held.resize(room);
+            held
+        };
+        Room { held: held.or_else(|| is_counted.then(counted)), is_given: false }
     }
 
     /// The ticket of a request that may block with a reservation.
@@ -77,7 +87,12 @@ impl Room {
     ) -> Result<(), Denial> {
         self.held = None;
         let wanted = response.wanted_bytes.max(request.room.saturating_add(1));
-        let least = if request.records() > 1 { PIPELINE_ROOM_MAX } else { 0 };
+        let least = match request.records() {
+            ..=1 => 0,
+            // Slow clients take turns, instead of a few keeping all memory for minutes.
+            _ if memory.is_tight() => FREE_ROOM_BYTES,
+            _ => PIPELINE_ROOM_MAX,
+        };
         let bytes = with_growth(wanted).max(least).min(memory.obtainable_bytes().max(wanted));
         self.held = Some(reserve(memory, sink, bytes).await?);
         request.room = bytes;
@@ -87,23 +102,28 @@ impl Room {
     /// The replies have arrived, and are charged where they are.
     #[inline]
     pub(super) fn end(self, segment: &mut Segment) {
-        let Segment { request, response, usual_room, .. } = segment;
-        response.held = None;
-        if self.is_given {
-            return;
+        segment.response.held = None;
+        if !self.is_given {
+            let room = std::mem::take(&mut segment.request.room);
+            note_replies(segment, room);
         }
-        let room = std::mem::take(&mut request.room);
-        let needed = match response.outcome {
-            Outcome::Partial(_) | Outcome::TooLong(_) if response.wanted_bytes > 0 => {
-                with_growth(response.wanted_bytes)
-                    .max(room.saturating_mul(GROWTH).min(PIPELINE_ROOM_MAX))
-            }
-            _ if request.records() > 1 => (2 * response.out.len()).min(PIPELINE_ROOM_MAX),
-            _ => with_growth(response.out.len()),
-        };
-        // A client with large and small replies in turn would need two attempts for each large one.
-        *usual_room = needed.max(*usual_room - usual_room.div_ceil(32));
     }
+}
+
+/// Learns what a connection usually needs from a request that had this `room`.
+#[inline]
+pub(crate) fn note_replies(segment: &mut Segment, room: usize) {
+    let Segment { request, response, usual_room, .. } = segment;
+    let needed = match response.outcome {
+        Outcome::Partial(_) | Outcome::TooLong(_) if response.wanted_bytes > 0 => {
+            with_growth(response.wanted_bytes)
+                .max(room.saturating_mul(GROWTH).min(PIPELINE_ROOM_MAX))
+        }
+        _ if request.records() > 1 => (2 * response.out.len()).min(PIPELINE_ROOM_MAX),
+        _ => with_growth(response.out.len()),
+    };
+    // A client with large and small replies in turn would need two attempts for each large one.
+    *usual_room = needed.max(*usual_room - usual_room.div_ceil(32));
 }
 
 /// The data may grow until the next attempt.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use memory::{Account, Held, Lane, Memory, NoRoom};
 use resp::Reply;
-use shard::FREE_ROOM_BYTES;
 use tokio::sync::Mutex;
 
 use crate::execute::room::with_growth;
@@ -43,7 +42,7 @@ impl SharedRoom {
     pub(super) fn new(memory: &Arc<Memory>, shards: usize) -> SharedRoom {
         let reserved = match memory.reserve_if_ample(Account::Replies, FIRST_BYTES * shards) {
             Some(held) => (held, FIRST_BYTES),
-            None => (memory.nothing(Account::Replies), FREE_ROOM_BYTES),
+            None => (memory.nothing(Account::Replies), memory.free_room_bytes()),
         };
         SharedRoom { memory: memory.clone(), shards: shards.max(1), reserved: Mutex::new(reserved) }
     }

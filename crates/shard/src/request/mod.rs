@@ -35,7 +35,6 @@ pub(crate) use self::message::decode_request;
 pub use self::message::{MESSAGE_BYTES_MAX, outcome_of};
 pub use self::replies::Replies;
 pub use self::response::{Outcome, Response, Seen, UnknownCause};
-pub use self::room::FREE_ROOM_BYTES;
 pub(crate) use self::room::Measured;
 pub use self::segment::Segment;
 pub(crate) use self::segment::Staged;

@@ -139,6 +139,11 @@ impl Replies {
         }
     }
 
+    /// Frees the unused part of the buffer, and what was written of it.
+    pub fn shrink(&mut self) {
+        self.tail = BytesMut::from(&self.tail[..]);
+    }
+
     fn end_tail(&mut self) {
         if !self.tail.is_empty() {
             self.pieces_bytes += self.tail.len();

@@ -5,11 +5,9 @@
 
 use keyspace::command::Flags;
 use keyspace::{Call, Keyspace, Run};
+use memory::FREE_ROOM_BYTES;
 
 use super::{OpKind, Outcome, Part, Request, Response};
-
-/// Every request has this room without a reservation. So small commands never wait for memory.
-pub const FREE_ROOM_BYTES: usize = 32 << 10;
 
 /// A pipeline with writes is divided only if its replies exceed this too, since each piece waits for a commit.
 const UNDIVIDED_BYTES_MAX: usize = 2 << 20;

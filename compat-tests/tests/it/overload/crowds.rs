@@ -1,0 +1,117 @@
+//! Hundreds of clients at once, each of which wants too little to be slowed by itself.
+
+use std::time::Duration;
+
+use compat_tests::client::Client;
+use compat_tests::cluster::Cluster;
+use compat_tests::resp::Value;
+use compat_tests::standalone::Standalone;
+use compat_tests::{resp, wait};
+
+use super::{MB, info};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Fewer than the usual limit of open files.
+const CLIENTS: usize = 800;
+
+/// Of the process, in MB.
+const MEMORY_MB: usize = 160;
+
+fn small_node() -> Standalone {
+    Standalone::start(&["fsync=no", &format!("memory-limit={MEMORY_MB}mb")])
+}
+
+#[track_caller]
+fn expect_within_limit(node: &Standalone) {
+    let peak_mb = node.process.peak_bytes() as usize / MB;
+    assert!(peak_mb < MEMORY_MB, "it has taken {peak_mb} MB");
+}
+
+fn encoded(args: &[&str]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    resp::request(args, &mut bytes);
+    bytes
+}
+
+/// Lets all clients send a pipeline before any reads, and then checks each one's replies on a thread of its own.
+fn burst(clients: Vec<Client>, pipeline: &[u8], check: impl Fn(&mut Client) + Sync) {
+    let barrier = std::sync::Barrier::new(clients.len());
+    std::thread::scope(|scope| {
+        for mut client in clients {
+            let (barrier, check) = (&barrier, &check);
+            scope.spawn(move || {
+                barrier.wait();
+                client.send(pipeline).expect("it is open");
+                check(&mut client);
+            });
+        }
+    });
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn pipelines_of_short_replies_stay_within_the_memory() {
+    let (node, value) = (small_node(), "x".repeat(30_000));
+    node.client().call(&["SET", "k", &value]);
+    let mut clients: Vec<Client> = (0..CLIENTS).map(|_| node.client()).collect();
+    let pipeline = encoded(&["GET", "k"]).repeat(40);
+    clients.iter_mut().for_each(|client| client.send(&pipeline).expect("it is open"));
+    burst(clients, b"", |client| {
+        (0..40).for_each(|_| assert!(client.reply().unwrap().text() == value))
+    });
+    expect_within_limit(&node);
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn half_read_requests_that_have_filled_the_memory_are_all_answered() {
+    for size in [30_000, 100_000, 500_000] {
+        let (node, set) = (small_node(), encoded(&["SET", "k", &"x".repeat(size)]));
+        let mut clients: Vec<Client> = (0..CLIENTS).map(|_| node.client()).collect();
+        let (first, rest) = set.split_at(25_000);
+        clients.iter_mut().for_each(|client| client.send(first).expect("it is open"));
+        burst(clients, rest, |client| assert_eq!(client.reply().unwrap().text(), "OK"));
+        expect_within_limit(&node);
+    }
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn lists_of_clients_that_nobody_reads_stay_within_the_memory() {
+    let node = small_node();
+    let (mut observer, name) = (node.client(), "n".repeat(500));
+    let mut clients: Vec<Client> = (0..CLIENTS).map(|_| node.client()).collect();
+    clients.iter_mut().for_each(|client| drop(client.call(&["CLIENT", "SETNAME", &name])));
+    let list = encoded(&["CLIENT", "LIST"]);
+    let transaction = [encoded(&["MULTI"]), list.repeat(300), encoded(&["EXEC"])].concat();
+    let replies = observer.pipeline(&transaction, 302).expect("all replies");
+    let Some((Value::Array(lists), _)) = resp::decode(&replies[301]) else {
+        panic!("EXEC has failed")
+    };
+    assert!(!lists[0].is_error() && lists.len() == 300);
+    clients.iter_mut().for_each(|client| client.send(&list.repeat(3)).expect("it is open"));
+    wait::until_true("a client to wait for memory", LIMIT, || {
+        expect_within_limit(&node);
+        let page = compat_tests::http::get(node.port, "/metrics").expect("it answers");
+        !page.contains("\nringfort_memory_waiters 0")
+    });
+    assert_eq!(observer.call(&["PING"]).text(), "PONG");
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn long_pipelines_across_shards_do_not_fail_one_by_one() {
+    const CLIENTS: usize = 100;
+    let cluster = Cluster::start(3, 1, &["single-redis=yes", "fsync=no"]);
+    let connect = || Client::connect(cluster.ports()[0]).expect("it listens");
+    let (mut observer, value) = (connect(), "x".repeat(50_000));
+    let keys: Vec<String> = (0..200).map(|n| n.to_string()).collect();
+    keys.iter().for_each(|key| drop(observer.call(&["SET", key, &value])));
+    let pipeline: Vec<u8> = keys.iter().flat_map(|key| encoded(&["GET", key])).collect();
+    burst((0..CLIENTS).map(|_| connect()).collect(), &pipeline, |client| {
+        keys.iter().for_each(|_| assert!(client.reply().unwrap().text() == value));
+    });
+    let aborted = info(&mut observer, "cross_shard_batches_aborted");
+    assert!(aborted < CLIENTS, "{aborted} batches were aborted");
+}
