@@ -494,6 +494,20 @@ impl Held {
             _ => memory.reserved_bytes().saturating_sub(self.resident()),
         };
         let free = plan.spare_bytes.saturating_sub(reserved);
+        if bytes <= SMALL_BYTES_MAX && self.bytes > 0 {
+            // The first is always granted: those who wait may have all the memory.
+            let count_max = if more <= free { SMALL_OVERDRAFTS_MAX } else { 1 };
+            let add = |count| (count < count_max || is_overdue).then_some(count + 1);
+            self.has_small_overdraft = self.has_small_overdraft
+                || pool
+                    .small_overdrafts
+                    .fetch_update(Ordering::SeqCst, Ordering::SeqCst, add)
+                    .is_ok();
+            if self.has_small_overdraft {
+                self.resize(bytes);
+                return true;
+            }
+        }
         if more > free {
             return false;
         }
@@ -520,13 +534,8 @@ impl Held {
         }
         if self.overdraws && std::mem::take(&mut self.has_small_overdraft) {
             pool.end_small_overdraft();
-        } else if !self.is_overdraft() && self.bytes > 0 && bytes <= SMALL_BYTES_MAX {
-            let add = |count| (count < SMALL_OVERDRAFTS_MAX || is_overdue).then_some(count + 1);
-            self.has_small_overdraft =
-                pool.small_overdrafts.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).is_ok();
         }
         let is_granted = self.overdraws
-            || (self.has_small_overdraft && bytes <= SMALL_BYTES_MAX)
             || (is_impatient
                 && self.account != Account::Work
                 && used + more <= plan.clients_bytes_max);
