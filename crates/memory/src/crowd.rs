@@ -14,12 +14,15 @@ pub const FREE_ROOM_BYTES: usize = 32 << 10;
 /// They may always be this long, and are not even counted then. So small commands neither wait nor pay.
 pub const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
 
+/// What the free room may cost: the copies of a request, or a reply that ends beyond it, in a buffer that has doubled.
+pub(crate) const BUFFER_BYTES_MAX: usize = 4 * FREE_ROOM_BYTES;
+
 impl Memory {
-    /// Whether memory is tight, and there are so many [buffers](crate::Held::into_buffer) that their free room takes
-    /// half of it.
+    /// Whether memory is tight, and there are so many [buffers](crate::Held::into_buffer) that they may take half as
+    /// much again.
     #[inline]
     pub fn is_crowded(&self) -> bool {
-        self.buffers.load(Ordering::Relaxed) * FREE_ROOM_BYTES > self.clients.size() / 2
+        self.buffers.load(Ordering::Relaxed) * BUFFER_BYTES_MAX > self.clients.size() / 2
             && self.is_tight()
     }
 

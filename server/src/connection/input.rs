@@ -6,7 +6,7 @@
 use std::io;
 
 use bytes::{Buf, BytesMut};
-use memory::{Account, CHUNK_BYTES, FREE_ROOM_BYTES, NoRoom, UNCOUNTED_BYTES_MAX};
+use memory::{Account, CHUNK_BYTES, FREE_ROOM_BYTES, Held, NoRoom, UNCOUNTED_BYTES_MAX};
 use resp::Reply;
 use shard::copying;
 
@@ -33,14 +33,15 @@ impl Connection {
         if bytes <= UNCOUNTED_BYTES_MAX || self.stream.is_handshaking() {
             return Ok(());
         }
-        let held = self.dispatch.node.host.memory.nothing(Account::Requests).into_buffer();
-        let held = self.held.insert(held);
-        tokio::select! {
+        let wanted = COPIES * bytes.min(FREE_ROOM_BYTES) + UNCOUNTED_BYTES_MAX;
+        let held = tokio::select! {
             biased;
-            // Without it, the request is refused when it grows.
-            _ = held.grow(COPIES * bytes.min(FREE_ROOM_BYTES) + UNCOUNTED_BYTES_MAX) => Ok(()),
-            () = self.stream.left() => Err(End::Closed),
-        }
+            held = self.dispatch.node.host.memory.reserve(Account::Requests, wanted) => held,
+            () = self.stream.left() => return Err(End::Closed),
+        };
+        // Without it, the request is refused when it grows.
+        self.held = held.ok().map(Held::into_buffer);
+        Ok(())
     }
 
     /// Appends what has arrived to the input. 0 bytes: the end of the stream. `WouldBlock`: nothing has.

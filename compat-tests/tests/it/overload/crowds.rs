@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use compat_tests::client::Client;
 use compat_tests::cluster::Cluster;
-use compat_tests::resp::Value;
 use compat_tests::standalone::Standalone;
 use compat_tests::{resp, wait};
 
@@ -76,27 +75,43 @@ fn half_read_requests_that_have_filled_the_memory_are_all_answered() {
     }
 }
 
+/// Their list has 700 KB.
+fn named_clients(node: &Standalone) -> Vec<Client> {
+    let (mut clients, name): (Vec<Client>, _) =
+        ((0..CLIENTS).map(|_| node.client()).collect(), "n".repeat(500));
+    clients.iter_mut().for_each(|client| drop(client.call(&["CLIENT", "SETNAME", &name])));
+    clients
+}
+
 #[test]
 #[ignore = "cargo xtask test"]
 fn lists_of_clients_that_nobody_reads_stay_within_the_memory() {
     let node = small_node();
-    let (mut observer, name) = (node.client(), "n".repeat(500));
-    let mut clients: Vec<Client> = (0..CLIENTS).map(|_| node.client()).collect();
-    clients.iter_mut().for_each(|client| drop(client.call(&["CLIENT", "SETNAME", &name])));
-    let list = encoded(&["CLIENT", "LIST"]);
-    let transaction = [encoded(&["MULTI"]), list.repeat(300), encoded(&["EXEC"])].concat();
-    let replies = observer.pipeline(&transaction, 302).expect("all replies");
-    let Some((Value::Array(lists), _)) = resp::decode(&replies[301]) else {
-        panic!("EXEC has failed")
-    };
-    assert!(!lists[0].is_error() && lists.len() == 300);
-    clients.iter_mut().for_each(|client| client.send(&list.repeat(3)).expect("it is open"));
+    let (mut clients, lists) = (named_clients(&node), encoded(&["CLIENT", "LIST"]).repeat(3));
+    clients.iter_mut().for_each(|client| client.send(&lists).expect("it is open"));
     wait::until_true("a client to wait for memory", LIMIT, || {
         expect_within_limit(&node);
         let page = compat_tests::http::get(node.port, "/metrics").expect("it answers");
         !page.contains("\nringfort_memory_waiters 0")
     });
-    assert_eq!(observer.call(&["PING"]).text(), "PONG");
+    assert_eq!(node.client().call(&["PING"]).text(), "PONG");
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn a_transaction_of_such_lists_does_too() {
+    let node = small_node();
+    let (mut sender, mut clients) = (node.client(), named_clients(&node));
+    // The names shift each list, so that they share no memory.
+    let step = |len| {
+        [encoded(&["CLIENT", "SETNAME", &"n".repeat(len)]), encoded(&["CLIENT", "LIST"])].concat()
+    };
+    let steps: Vec<u8> = (1..=400).flat_map(step).collect();
+    sender.send(&[encoded(&["MULTI"]), steps, encoded(&["EXEC"])].concat()).expect("it is open");
+    wait::until_true("the reply to EXEC", LIMIT, || {
+        info(&mut clients[0], "mem_clients_normal") > 10 * MB
+    });
+    expect_within_limit(&node);
 }
 
 #[test]

@@ -22,6 +22,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, timeout};
 
+use crate::crowd::BUFFER_BYTES_MAX;
 use crate::{Account, Memory, Plan};
 
 /// The largest small reservation: a value of 1 MiB with its copies.
@@ -297,9 +298,13 @@ impl Held {
 
     /// Counts it as a client's buffer, which may grow to the [free room](Memory::free_room_bytes) without waiting.
     pub fn into_buffer(mut self) -> Held {
+        self.count_as_buffer();
+        self
+    }
+
+    fn count_as_buffer(&mut self) {
         let is_new = !std::mem::replace(&mut self.is_buffer, true);
         self.memory.buffers.fetch_add(is_new.into(), Ordering::Relaxed);
-        self
     }
 
     /// Whether others may be waiting for it to shrink, since only a few can exceed the pool.
@@ -473,10 +478,18 @@ impl Held {
             }
             false => used + more <= size && more <= memory.spare_bytes(),
         };
-        if has_room {
+        // It may wait only because of a crowd that has left since.
+        let is_free = !has_room
+            && bytes <= BUFFER_BYTES_MAX
+            && self.account != Account::Work
+            && !memory.is_crowded();
+        if is_free {
+            self.count_as_buffer();
+        }
+        if has_room || is_free {
             self.resize(bytes);
         }
-        has_room
+        has_room || is_free
     }
 
     /// The other rules.

@@ -56,6 +56,18 @@ async fn a_request_that_overdraws_the_pool_gets_the_room_for_its_replies() {
 }
 
 #[tokio::test]
+async fn a_short_reply_waits_only_until_the_crowd_has_left() {
+    let memory = memory();
+    let _stalled = at_once(&memory, 700);
+    let crowd: Vec<Held> =
+        (0..5_000).map(|_| memory.nothing(Account::Replies).into_buffer()).collect();
+    let mut short = pin!(memory.reserve(Account::Replies, 30_000));
+    assert!(poll!(&mut short).is_pending());
+    drop(crowd);
+    assert!(timeout(SILENCE_MAX / 2, short).await.unwrap().is_ok());
+}
+
+#[tokio::test]
 async fn small_requests_that_have_filled_the_pool_can_grow() {
     let memory = memory();
     let begin = || memory.reserve(Account::Requests, MB).now_or_never().map(Result::unwrap);
