@@ -136,8 +136,8 @@ impl Connection {
     }
 }
 
-/// The reply to one of a transaction's server commands, whose arguments have `own_bytes`. Those with long replies have no
-/// effect, so they may fail in the middle of it.
+/// The reply to one of a transaction's server commands, whose arguments have `own_bytes`. Those with long replies have
+/// no effect, so they may fail in the middle of it.
 fn within_memory<'r>(
     reply: Reply<'r>,
     own_bytes: usize,

@@ -195,11 +195,7 @@ async fn serve(
     let (mut notes, mut silence) = (FuturesUnordered::new(), Silence::of(caller));
     let (mut arriving, mut work_bytes) = (ArrivingRequests::default(), 0);
     loop {
-        if work_bytes >= CHUNK_BYTES {
-            // Thousands of requests may be ready, and heartbeats need this thread too.
-            work_bytes = 0;
-            tokio::task::yield_now().await;
-        }
+        yield_after_much(&mut work_bytes).await;
         let unanswered = in_flight.len() + waiting.len() + steps.len();
         shared.unanswered.store(unanswered, Ordering::Relaxed);
         let response: Option<Sent<ExecuteResponse>> = tokio::select! {
@@ -261,6 +257,14 @@ async fn serve(
         if responses.send(response).await.is_err() {
             return;
         }
+    }
+}
+
+/// Thousands of requests may be ready, and heartbeats need this thread too.
+async fn yield_after_much(work_bytes: &mut usize) {
+    if *work_bytes >= CHUNK_BYTES {
+        *work_bytes = 0;
+        tokio::task::yield_now().await;
     }
 }
 
