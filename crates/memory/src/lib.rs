@@ -267,7 +267,7 @@ impl Memory {
     }
 
     /// Whether a client has waited for room so long that one which holds much, and does not read, should be closed.
-    /// Work that only waits for other work is no reason for that.
+    /// A read that waits because other reads fill their pool does not count: closing a client would not help it.
     pub fn is_starved(&self) -> bool {
         self.clients.is_starved()
             || (self.work.is_starved() && self.held_bytes(Account::Work) < self.work.size())

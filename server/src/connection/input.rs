@@ -1,7 +1,7 @@
 //! Reads a client's input, as far as the memory budget has room for it (decision 0051).
 //!
 //! Input is counted after each read, with the copies that its execution will make. The next read waits until that is
-//! reserved, and so does the client. Among thousands of such clients, even the first read waits. A request that can
+//! reserved, and so does the client. While the process is crowded, even the first read waits. A request that can
 //! never fit is skipped as it arrives, and gets an error.
 
 use std::io;

@@ -25,7 +25,7 @@ const STALLED_WHEN_SHORT_MS_MIN: u64 = 1_000;
 /// Closing a client with less would not help.
 const STALLED_BYTES_MIN: usize = 4 << 10;
 
-/// Nor would closing one with less than this, unless all such together have this share of the memory for clients.
+/// Stalled clients with less than this are closed only if together they hold the following share of the clients' pool.
 const LARGE_BYTES_MIN: usize = 1 << 20;
 const STALLED_ONE_IN: usize = 16;
 

@@ -1,7 +1,8 @@
 //! Reservations, and who waits for them. Clients have one pool, and work another.
 //!
 //! A reservation is granted by the first of these that applies:
-//! 1. The pool has room. Small reservations have some more, also if another account has filled it.
+//! 1. The pool has room. Small reservations have some more, also if another account has filled it. A client's
+//!    buffer of up to [`BUFFER_BYTES_MAX`] needs no room unless the process [is crowded](Memory::is_crowded).
 //! 2. Nobody else overdraws the pool, and the process has the memory. So one request of any size goes on at a time,
 //!    and requests that grow step by step cannot wait for each other for ever. It leaves room for a request of
 //!    another node that was just refused: such a request cannot wait here, and is sent again. Small reservations that
@@ -116,7 +117,7 @@ impl Pool {
 /// The waiters of one account. They never queue behind those of another.
 #[derive(Default)]
 pub(crate) struct Line {
-    /// For small reservations and for others, each new or growing. Only the holder of one asks for room.
+    /// Indexed by whether a reservation is small, and then by whether it grows. Only the holder of one asks for room.
     queues: [[Mutex<()>; 2]; 2],
     /// Its part of the overdrafts of its pool.
     overdrafts: AtomicUsize,
@@ -478,7 +479,7 @@ impl Held {
             }
             false => used + more <= size && more <= memory.spare_bytes(),
         };
-        // It may wait only because of a crowd that has left since.
+        // Such a buffer needs a reservation only in a crowd, which may have ended while it waited.
         let is_free = !has_room
             && bytes <= BUFFER_BYTES_MAX
             && self.account != Account::Work
