@@ -266,11 +266,16 @@ impl Memory {
         self.pool_bytes(Account::Replies) > self.clients.size()
     }
 
-    /// Whether a client has waited for room so long that one which holds much, and does not read, should be closed.
+    /// Whether a client has waited for room so long that one which holds much, and has stalled, should be closed.
     /// A read that waits because other reads fill their pool does not count: closing a client would not help it.
     pub fn is_starved(&self) -> bool {
         self.clients.is_starved()
             || (self.work.is_starved() && self.held_bytes(Account::Work) < self.work.size())
+    }
+
+    /// Whether one of those waits only for replies to be read, and has done so for seconds.
+    pub fn waits_for_readers(&self) -> bool {
+        self.clients.waits_for_readers() || self.work.waits_for_readers()
     }
 
     /// How many wait for room or for a thread.

@@ -1,6 +1,6 @@
 //! What a client's connection holds beyond a moment, for CLIENT LIST, INFO and `maxmemory-clients`.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use super::{Client, Clients};
 
@@ -36,6 +36,7 @@ pub struct Buffers {
     bytes: [AtomicUsize; 5],
     /// Unix time in milliseconds since when the connection waits for its client; 0: it does not.
     stalled_since_ms: AtomicU64,
+    overdraws: AtomicBool,
 }
 
 impl Buffers {
@@ -47,6 +48,16 @@ impl Buffers {
     /// Notes that.
     pub fn set(&self, buffer: Buffer, bytes: usize) {
         self.bytes[buffer as usize].store(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether its unfinished request is one of the few that may exceed the clients' memory.
+    pub fn overdraws(&self) -> bool {
+        self.overdraws.load(Ordering::Relaxed)
+    }
+
+    /// Notes that.
+    pub fn set_overdraws(&self, overdraws: bool) {
+        self.overdraws.store(overdraws, Ordering::Relaxed);
     }
 
     /// Notes that the connection has begun to wait for its client; 0: it has ceased to.

@@ -7,7 +7,9 @@
 use std::io;
 
 use bytes::{Buf, BytesMut};
-use memory::{Account, CHUNK_BYTES, FREE_ROOM_BYTES, Held, NoRoom, UNCOUNTED_BYTES_MAX};
+use memory::{
+    Account, CHUNK_BYTES, FREE_ROOM_BYTES, Held, NoRoom, SMALL_BYTES_MAX, UNCOUNTED_BYTES_MAX,
+};
 use resp::Reply;
 use shard::copying;
 
@@ -89,6 +91,11 @@ impl Connection {
         self.client().buffers.set_stalled_since(0);
         let memory = &self.dispatch.node.host.memory;
         let held = self.held.get_or_insert_with(|| memory.nothing(Account::Requests).into_buffer());
+        // The parser has not seen the last read yet. What it lacks is the rest of a long argument.
+        let missing = self.parser.wanted(usize::MAX / (2 * COPIES)).saturating_sub(read_bytes);
+        if COPIES * missing > SMALL_BYTES_MAX {
+            held.expect(needed + COPIES * missing);
+        }
         held.set_resident(len + queued);
         if needed <= COPIES * memory.free_room_bytes() {
             held.resize(needed.max(held.bytes()));
@@ -147,6 +154,9 @@ impl Connection {
         let resident = self.input.len() + self.queued_bytes();
         let Some(held) = &mut self.held else { return };
         held.set_resident(resident);
+        if self.dispatch.commands > 0 || !is_counted {
+            held.expect(0);
+        }
         // A long pipeline must not keep an overdraft from one request to the next.
         let slack_max = if held.is_overdraft() { needed.min(CHUNK_BYTES) } else { CHUNK_BYTES };
         match is_counted {
@@ -172,6 +182,7 @@ impl Connection {
         let (buffers, node) = (&self.client().buffers, &self.dispatch.node);
         buffers.set(Buffer::Input, self.input.len());
         buffers.set(Buffer::Queued, self.queued_bytes());
+        buffers.set_overdraws(self.held.as_ref().is_some_and(Held::is_overdraft));
         node.note_client_buffers();
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use base::{tick, unix_ms};
-use memory::{Account, FREE_ROOM_BYTES, Plan};
+use memory::{Account, Memory, Plan};
 use metrics::stats::count;
 use tokio::time::{Instant, sleep};
 
@@ -52,7 +52,7 @@ pub(super) async fn run(node: Arc<Node>) {
         if clients_max > 0 || plan.is_short || host.memory.is_starved() {
             let nodes: Vec<Arc<Node>> =
                 host.serving.lock().iter().filter_map(Weak::upgrade).collect();
-            evict(&nodes, usize::try_from(clients_max).unwrap_or(usize::MAX), &plan);
+            evict(&nodes, usize::try_from(clients_max).unwrap_or(usize::MAX), &host.memory, &plan);
         }
         tokio::select! {
             biased;
@@ -76,7 +76,7 @@ fn expect_release(node: &Node, released_at: &mut Instant) {
 }
 
 /// Closes the largest clients: beyond `maxmemory-clients` any, and for the process' sake those that have stalled.
-fn evict(nodes: &[Arc<Node>], clients_max: usize, plan: &Plan) {
+fn evict(nodes: &[Arc<Node>], clients_max: usize, memory: &Memory, plan: &Plan) {
     let of_node = |node| {
         Node::evictable_clients(node).map(move |client| (client.buffered_bytes(), client, node))
     };
@@ -85,25 +85,28 @@ fn evict(nodes: &[Arc<Node>], clients_max: usize, plan: &Plan) {
     clients.sort_by_key(|(bytes, ..)| Reverse(*bytes));
     let sum: usize = clients.iter().map(|(bytes, ..)| bytes).sum();
     let mut excess = if clients_max > 0 { sum.saturating_sub(clients_max) } else { 0 };
-    let is_needed =
-        plan.is_short || nodes.first().is_some_and(|node| node.host.memory.is_starved());
+    let is_needed = plan.is_short || memory.is_starved();
     let (mut wanted, now_ms) = (if is_needed { plan.work_bytes } else { 0 }, unix_ms());
     let has_stalled = |bytes: usize, client: &Client| {
         // A subscriber cannot be slowed.
         let is_urgent = plan.is_short || client.listens();
         let stalled_ms_min = if is_urgent { STALLED_WHEN_SHORT_MS_MIN } else { STALLED_MS_MIN };
-        bytes >= STALLED_BYTES_MIN && client.buffers.stalled_ms(now_ms) >= stalled_ms_min
+        // The buffers of a proxy can hide for minutes that a client reads, so it is closed only if nothing else helps.
+        let is_spared = !is_urgent && is_reader(client) && !memory.waits_for_readers();
+        bytes >= STALLED_BYTES_MIN
+            && !is_spared
+            && client.buffers.stalled_ms(now_ms) >= stalled_ms_min
     };
     let stalled = clients.iter().filter(|(bytes, client, _)| has_stalled(*bytes, client));
     let small_bytes: usize =
         stalled.map(|(bytes, ..)| *bytes).filter(|bytes| *bytes < LARGE_BYTES_MIN).sum();
-    let are_small_many = plan.is_short || small_bytes >= plan.clients_bytes / STALLED_ONE_IN;
+    let are_small_many = small_bytes >= plan.clients_bytes / STALLED_ONE_IN;
     for (bytes, client, node) in clients {
         let why = if excess > 0 {
             "the clients' buffers exceed maxmemory-clients"
         } else if wanted > 0
             && has_stalled(bytes, &client)
-            && (bytes >= LARGE_BYTES_MIN || are_small_many || may_overdraw(&client))
+            && (bytes >= LARGE_BYTES_MIN || are_small_many || client.buffers.overdraws())
         {
             "it has stalled, and others need its memory"
         } else {
@@ -116,9 +119,11 @@ fn evict(nodes: &[Arc<Node>], clients_max: usize, plan: &Plan) {
     }
 }
 
-/// Whether its unfinished request may have one of the few overdrafts.
-fn may_overdraw(client: &Client) -> bool {
-    client.buffers.bytes(Buffer::Input) + client.buffers.bytes(Buffer::Queued) > FREE_ROOM_BYTES
+/// Whether all it holds of note is replies.
+fn is_reader(client: &Client) -> bool {
+    client.buffers.bytes(Buffer::Output) > 0
+        && client.input_bytes() + client.buffers.bytes(Buffer::Queued) < LARGE_BYTES_MIN
+        && !client.buffers.overdraws()
 }
 
 impl Node {

@@ -1,12 +1,14 @@
 //! The buffers of clients: what is shown of them, and who is closed.
 
+use std::io::Write;
+use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use compat_tests::client::Client;
 use compat_tests::standalone::Standalone;
 use compat_tests::{http, resp, wait};
 
-use super::{MB, info};
+use super::{MB, info, waiters};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -87,12 +89,12 @@ fn a_stalled_client_is_closed_only_if_that_helps_others() {
     let node = Standalone::start(&["memory-limit=400mb"]);
     let [mut observer, mut idle, mut stalled, mut waiting] = [(); 4].map(|()| node.client());
     idle.call(&["MULTI"]);
-    idle.call(&["SET", "small", &"x".repeat(8_000)]);
+    idle.call(&["SET", "small", &"x".repeat(50_000)]);
+    observer.call(&["SET", "large", &"x".repeat(10 * MB)]);
+    let (mut reader, _) = slow_reader(&node, "off");
     let mut set = Vec::new();
     resp::request(&["SET", "k", &"x".repeat(60 * MB)], &mut set);
     stalled.send(&set[..59 * MB]).expect("it is open");
-    let has_waiter =
-        || !http::get(node.port, "/metrics").unwrap().contains("\nringfort_memory_waiters 0");
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while info(&mut waiting, "evicted_clients") == 0 {
@@ -100,12 +102,58 @@ fn a_stalled_client_is_closed_only_if_that_helps_others() {
                 let _ = node.client().try_call(&["SET", "k", &"x".repeat(30 * MB)]);
             }
         });
-        wait::until_true("a client to wait", LIMIT, has_waiter);
+        wait::until_true("a client to wait", LIMIT, || waiters(&node) > 0);
     });
     wait::until_true("the large client's eviction", LIMIT, || {
-        info(&mut observer, "mem_clients_normal") < MB
+        info(&mut observer, "mem_clients_normal") < 11 * MB
     });
     assert!(matches!(idle.call(&["EXEC"]), resp::Value::Array(_)));
+    assert_eq!(reader.reply().unwrap().text().len(), 10 * MB);
+}
+
+#[test]
+#[ignore = "cargo xtask long"]
+fn clients_that_never_read_are_closed_if_their_replies_are_in_the_way() {
+    let node = Standalone::start(&["memory-limit=400mb"]);
+    let mut observer = node.client();
+    let elements = (0..100_000).map(|n| format!("{n:0100}"));
+    observer.call(
+        &["RPUSH".into(), "list".into()].into_iter().chain(elements).collect::<Vec<String>>(),
+    );
+    // No two replies are equal.
+    let ask = |first: usize| {
+        let mut client = node.client();
+        client.send(format!("LRANGE list {first} -1\r\n").as_bytes()).expect("it is open");
+        client
+    };
+    let _stalled: Vec<Client> = (1..=30).map(ask).collect();
+    wait::until_true("an eviction", LIMIT, || info(&mut observer, "evicted_clients") > 0);
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn smaller_requests_pass_large_uploads_that_have_filled_the_memory() {
+    let node = Standalone::start(&["memory-limit=800mb"]);
+    let (mut user, mut upload) = (node.client(), Vec::new());
+    resp::request(&["SET", "k", &"x".repeat(50 * MB)], &mut upload);
+    let uploaders: Vec<TcpStream> =
+        (0..200).map(|_| TcpStream::connect(("127.0.0.1", node.port)).unwrap()).collect();
+    std::thread::scope(|scope| {
+        for mut uploader in &uploaders {
+            let start = &upload[..5 * MB];
+            scope.spawn(move || uploader.write_all(start).is_ok());
+        }
+        let passed = scope.spawn(|| {
+            wait::until_true("the uploads to wait", LIMIT, || waiters(&node) > 150);
+            for size in [100_000, 2 * MB] {
+                assert_eq!(user.call(&["SET", "k", &"x".repeat(size)]).text(), "OK");
+            }
+            assert_eq!(info(&mut user, "evicted_clients"), 0);
+        });
+        let passed = passed.join();
+        uploaders.iter().for_each(|uploader| drop(uploader.shutdown(Shutdown::Both)));
+        passed.unwrap();
+    });
 }
 
 #[test]

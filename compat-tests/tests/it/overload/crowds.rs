@@ -7,7 +7,7 @@ use compat_tests::cluster::Cluster;
 use compat_tests::standalone::Standalone;
 use compat_tests::{resp, wait};
 
-use super::{MB, info};
+use super::{MB, info, waiters};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -91,8 +91,7 @@ fn lists_of_clients_that_nobody_reads_stay_within_the_memory() {
     clients.iter_mut().for_each(|client| client.send(&lists).expect("it is open"));
     wait::until_true("a client to wait for memory", LIMIT, || {
         expect_within_limit(&node);
-        let page = compat_tests::http::get(node.port, "/metrics").expect("it answers");
-        !page.contains("\nringfort_memory_waiters 0")
+        waiters(&node) > 0
     });
     assert_eq!(node.client().call(&["PING"]).text(), "PONG");
 }

@@ -11,6 +11,7 @@ mod searches;
 use compat_tests::client::Client;
 use compat_tests::overload::{CASES, Overload};
 use compat_tests::random::{self, Random};
+use compat_tests::standalone::Standalone;
 
 const MB: usize = 1 << 20;
 
@@ -20,6 +21,14 @@ fn info(client: &mut Client, name: &str) -> usize {
     let value =
         text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok());
     value.unwrap_or_else(|| panic!("INFO has no {name}"))
+}
+
+/// How many wait for memory.
+fn waiters(node: &Standalone) -> usize {
+    let page = compat_tests::http::get(node.port, "/metrics").expect("it answers");
+    let value =
+        page.lines().find_map(|line| line.strip_prefix("ringfort_memory_waiters ")?.parse().ok());
+    value.expect("it has this metric")
 }
 
 #[test]

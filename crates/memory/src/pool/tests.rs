@@ -3,7 +3,9 @@
 use std::pin::pin;
 
 use futures::{FutureExt, poll};
+use tokio::time::timeout;
 
+use super::waiting::{READERS_WAIT_MAX, RECHECK_INTERVAL, SHRINKING_MAX, SILENCE_MAX};
 use super::*;
 use crate::system::System;
 
@@ -40,14 +42,16 @@ async fn a_waiter_is_not_refused_for_a_long_overdraft_while_the_process_has_the_
     let mut second = memory.reserve(Account::Requests, 100 * MB).await.unwrap();
     assert_eq!(second.grow(200 * MB).now_or_never(), Some(Ok(())));
     drop((overdraft, second));
-    assert_eq!(memory.clients.overdrafts.load(Ordering::SeqCst), 0);
+    assert!(!memory.clients.is_overdrawn());
 }
 
 #[tokio::test]
 async fn a_request_that_overdraws_the_pool_gets_the_room_for_its_replies() {
     let memory = memory();
     let _request = memory.reserve(Account::Requests, 650 * MB).await.unwrap();
-    let mut others = [MB, 100 * MB].map(|it| Box::pin(memory.reserve(Account::Requests, it)));
+    let reserve = |bytes| Box::pin(memory.reserve(Account::Requests, bytes));
+    let _small: Vec<_> = std::iter::from_fn(|| reserve(MB).now_or_never()).collect();
+    let mut others = [MB, 100 * MB].map(reserve);
     others.iter_mut().for_each(|other| assert!(other.now_or_never().is_none()));
     for bytes in [MB, 100 * MB] {
         let room = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Replies, bytes));
@@ -78,7 +82,7 @@ async fn small_requests_that_have_filled_the_pool_can_grow() {
     let finished =
         timeout(SILENCE_MAX / 2, futures::future::join_all(begun.into_iter().map(finish)));
     assert!(finished.await.unwrap().iter().all(Result::is_ok));
-    assert_eq!(memory.clients.small_overdrafts.load(Ordering::SeqCst), 0);
+    assert_eq!(memory.clients.overdrafts[Class::Small as usize].load(Ordering::SeqCst), 0);
 }
 
 #[tokio::test]
@@ -225,4 +229,34 @@ async fn a_waiter_is_refused_only_if_nobody_reads() {
     }
     assert!(memory.is_starved());
     assert!(waiting.await.is_err());
+}
+
+#[tokio::test]
+async fn large_uploads_leave_room_for_smaller_requests() {
+    let memory = memory();
+    let upload = |expected_mb: usize| {
+        let mut held = memory.nothing(Account::Requests);
+        held.expect(expected_mb * MB);
+        held
+    };
+    let mut large: Vec<Held> = (0..500).map(|_| upload(100)).collect();
+    let waiting = large.iter_mut().map(|held| Box::pin(held.grow(3 * MB)));
+    let waiting: Vec<_> =
+        waiting.filter_map(|mut it| (&mut it).now_or_never().is_none().then_some(it)).collect();
+    assert!(waiting.len() > 300);
+    for mb in [3, 30] {
+        assert_eq!(upload(mb).grow(mb * MB).now_or_never(), Some(Ok(())));
+    }
+}
+
+#[tokio::test]
+async fn readers_are_blamed_only_if_their_replies_are_in_the_way() {
+    for (unread_mb, requests_mb, is_blamed) in [(20, 500, false), (500, 20, true)] {
+        let memory = memory();
+        let _requests = memory.reserve(Account::Requests, requests_mb * MB).await.unwrap();
+        let _unread = memory.charge(Account::Replies, unread_mb * MB);
+        let mut waiting = pin!(memory.reserve(Account::Requests, 100 * MB));
+        assert!(timeout(READERS_WAIT_MAX * 3 / 2, &mut waiting).await.is_err());
+        assert_eq!((memory.is_starved(), memory.waits_for_readers()), (true, is_blamed));
+    }
 }

@@ -1,0 +1,135 @@
+//! The guard that keeps memory on an account. Nothing here waits.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::NoRoom;
+use super::rules::{Class, SMALL_BYTES_MAX};
+use crate::{Account, Memory};
+
+/// Memory on an account, until this is dropped.
+pub struct Held {
+    pub(super) memory: Arc<Memory>,
+    pub(super) account: Account,
+    pub(super) bytes: usize,
+    /// The bytes may not be allocated yet.
+    pub(super) is_reserved: bool,
+    /// The size to which it is known to grow.
+    pub(super) expected_bytes: usize,
+    /// It may exceed its pool as one of the few of this class.
+    pub(super) overdraft: Option<Class>,
+    /// So much of a reservation is known to be allocated.
+    resident_bytes: usize,
+    is_buffer: bool,
+}
+
+impl Held {
+    pub(super) fn none(memory: &Arc<Memory>, account: Account) -> Held {
+        Held {
+            memory: memory.clone(),
+            account,
+            bytes: 0,
+            is_reserved: true,
+            expected_bytes: 0,
+            overdraft: None,
+            resident_bytes: 0,
+            is_buffer: false,
+        }
+    }
+
+    /// Counts it as a client's buffer, which may grow to the [free room](Memory::free_room_bytes) without waiting.
+    pub fn into_buffer(mut self) -> Held {
+        self.count_as_buffer();
+        self
+    }
+
+    pub(super) fn count_as_buffer(&mut self) {
+        let is_new = !std::mem::replace(&mut self.is_buffer, true);
+        self.memory.buffers.fetch_add(is_new.into(), Ordering::Relaxed);
+    }
+
+    /// Says to which size it is going to grow; 0: that is not known. It then waits among those of that size from its
+    /// first step on, and leaves the room for smaller ones to them.
+    pub fn expect(&mut self, bytes: usize) {
+        self.expected_bytes = bytes;
+    }
+
+    /// Whether others may be waiting for it to shrink, since only a few can exceed the pool.
+    #[inline]
+    pub fn is_overdraft(&self) -> bool {
+        self.overdraft.is_some()
+    }
+
+    /// How much it is.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Says how much of it is allocated by now. The rest still has to fit when it grows.
+    pub fn set_resident(&mut self, bytes: usize) {
+        let before = self.resident();
+        self.resident_bytes = bytes;
+        self.count_resident(before);
+    }
+
+    fn count_resident(&self, before: usize) {
+        if self.is_reserved && self.resident() != before {
+            let change = self.resident().wrapping_sub(before);
+            self.memory.resident_bytes.fetch_add(change, Ordering::Relaxed);
+        }
+    }
+
+    /// What the measurements of the process have seen of it.
+    pub(super) fn resident(&self) -> usize {
+        self.resident_bytes.min(self.bytes)
+    }
+
+    /// Changes how much it is, without waiting.
+    pub fn resize(&mut self, bytes: usize) {
+        let (memory, before) = (&self.memory, std::mem::replace(&mut self.bytes, bytes));
+        if bytes == before {
+            return;
+        }
+        self.count_resident(self.resident_bytes.min(before));
+        let change = bytes.wrapping_sub(before);
+        memory.accounts[self.account as usize].fetch_add(change, Ordering::SeqCst);
+        if self.is_reserved {
+            memory.reserved[self.account as usize].fetch_add(change, Ordering::Relaxed);
+        }
+        if bytes < before {
+            if bytes <= SMALL_BYTES_MAX || self.overdraft != Some(Class::Large) {
+                self.end_overdraft();
+            }
+            self.memory.pool(self.account).note_release();
+        } else if memory.all_held_bytes() > memory.measure_at_bytes.load(Ordering::Relaxed) {
+            memory.measure();
+        }
+    }
+
+    pub(super) fn end_overdraft(&mut self) {
+        let Some(class) = self.overdraft.take() else { return };
+        let (pool, line) =
+            (self.memory.pool(self.account), &self.memory.lines[self.account as usize]);
+        line.overdrafts.fetch_sub((class == Class::Large).into(), Ordering::SeqCst);
+        pool.overdrafts[class as usize].fetch_sub(1, Ordering::SeqCst);
+        pool.ended_overdrafts.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Lets a charge of [`Account::Names`] be so many bytes, if clients may have that much together.
+    pub fn keep(&mut self, bytes: usize) -> Result<(), NoRoom> {
+        let (plan, more) = (self.memory.plan(), bytes.saturating_sub(self.bytes));
+        let all = self.memory.held_bytes(self.account).saturating_add(more);
+        let fits = more == 0 || (more <= plan.spare_bytes && all <= plan.clients_bytes_max);
+        fits.then(|| self.resize(bytes)).ok_or(NoRoom)
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.resize(0);
+        if self.is_buffer {
+            self.memory.buffers.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! When a reservation is granted. The first of these rules that applies decides:
+//!
+//! 1. [`Held::has_room`]: its pool has room. Small reservations have some more.
+//! 2. [`Held::is_free`]: it is a short buffer, and the process is not crowded.
+//! 3. [`Held::overdraws`]: it is one of the few of its [`Class`] that may exceed the pool. Requests grow step by step, and
+//!    without this they would fill the pool with their first halves and wait for each other for ever.
+//! 4. It is starved, and the process has more memory than it was advised to.
+
+use std::sync::atomic::Ordering;
+
+use super::{Held, Pool};
+use crate::crowd::BUFFER_BYTES_MAX;
+use crate::{Account, Plan};
+
+/// The largest small reservation: a value of 1 MiB with its copies.
+pub const SMALL_BYTES_MAX: usize = 4 << 20;
+
+/// Small reservations may exceed the pool by this share of it. Each account may always have as much.
+const SMALL_ONE_IN: usize = 4;
+
+/// The largest medium reservation is this share of the pool.
+const MEDIUM_ONE_IN: usize = 8;
+
+/// So many of a class may overdraw the pool. Of the large ones, one may.
+const SMALL_OVERDRAFTS_MAX: usize = 8;
+const MEDIUM_OVERDRAFTS_MAX: usize = 2;
+
+/// The size of a reservation. Each class has its own queues and overdrafts, so none waits behind a larger one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Class {
+    Small,
+    /// A request whose size [is known](Held::expect), and of which the pool could hold several.
+    Medium,
+    Large,
+}
+
+impl Class {
+    pub(super) const COUNT: usize = 3;
+}
+
+/// How long a reservation has waited.
+#[derive(Clone, Copy)]
+pub(super) struct Waited {
+    /// Longer than [`PATIENCE`](super::PATIENCE).
+    pub(super) is_starved: bool,
+    /// So long without any progress that it has to be granted or refused now.
+    pub(super) is_overdue: bool,
+}
+
+impl Held {
+    pub(super) fn pool(&self) -> &Pool {
+        self.memory.pool(self.account)
+    }
+
+    /// Its class while it grows to so many bytes.
+    pub(super) fn class(&self, bytes: usize) -> Class {
+        match bytes.max(self.expected_bytes) {
+            ..=SMALL_BYTES_MAX => Class::Small,
+            all if self.expected_bytes > 0 && all <= self.pool().size() / MEDIUM_ONE_IN => {
+                Class::Medium
+            }
+            _ => Class::Large,
+        }
+    }
+
+    /// Grows by the first two rules, and returns whether it has.
+    pub(super) fn take_room(&mut self, bytes: usize, class: Class) -> bool {
+        if !self.has_room(bytes, class) {
+            if !self.is_free(bytes) {
+                return false;
+            }
+            self.count_as_buffer();
+        }
+        self.resize(bytes);
+        true
+    }
+
+    /// The same for the other rules.
+    pub(super) fn take_beyond(
+        &mut self,
+        bytes: usize,
+        class: Class,
+        plan: &Plan,
+        waited: Waited,
+    ) -> bool {
+        let (more, free) = (bytes - self.bytes, self.free_bytes(plan));
+        let is_granted = self.overdraws(more, class, free, waited)
+            || (waited.is_starved
+                && self.account != Account::Work
+                && more <= free
+                && self.memory.pool_bytes(self.account) + more <= plan.clients_bytes_max);
+        if is_granted {
+            self.resize(bytes);
+        }
+        is_granted
+    }
+
+    /// Whether it could grow if all replies were read. It cannot if it waits for other requests.
+    pub(super) fn waits_for_readers(&self, bytes: usize, plan: &Plan) -> bool {
+        let (memory, pool, more) = (&self.memory, self.pool(), bytes - self.bytes);
+        let unread = memory.charged_bytes(Account::Replies);
+        let used = memory.pool_bytes(self.account);
+        let used = if self.account == Account::Work { used } else { used.saturating_sub(unread) };
+        let has_room = used + more <= pool.size()
+            || (self.account == Account::Replies && unread > pool.size() / SMALL_ONE_IN);
+        let has_turn = self.overdraft == Some(Class::Large) || !pool.is_overdrawn();
+        (has_room || has_turn) && more <= self.free_bytes(plan) + unread
+    }
+
+    /// What the process has left beside the reservations.
+    fn free_bytes(&self, plan: &Plan) -> usize {
+        plan.spare_bytes.saturating_sub(match self.account {
+            Account::Work => self.memory.unallocated_bytes(),
+            _ => self.memory.reserved_bytes().saturating_sub(self.resident()),
+        })
+    }
+
+    fn has_room(&self, bytes: usize, class: Class) -> bool {
+        let (memory, more) = (&self.memory, bytes - self.bytes);
+        let (size, used) = (self.pool().size(), memory.pool_bytes(self.account));
+        match class {
+            Class::Small => {
+                memory.held_bytes(self.account) + more <= size / SMALL_ONE_IN
+                    || used + more <= size + size / SMALL_ONE_IN
+            }
+            Class::Medium | Class::Large => used + more <= size && more <= memory.spare_bytes(),
+        }
+    }
+
+    /// Such a buffer needs a reservation only in a crowd, which may have ended while it waited.
+    fn is_free(&self, bytes: usize) -> bool {
+        bytes <= BUFFER_BYTES_MAX && self.account != Account::Work && !self.memory.is_crowded()
+    }
+
+    /// Whether it has or gets an overdraft for so many more bytes.
+    fn overdraws(&mut self, more: usize, class: Class, free: usize, waited: Waited) -> bool {
+        let fits = more <= free;
+        match class {
+            Class::Small => {
+                let count_max = match (self.bytes > 0, fits) {
+                    (true, true) => SMALL_OVERDRAFTS_MAX,
+                    // The first is always granted: those who wait may have all the memory.
+                    (true, false) => 1,
+                    // New requests leave half of them to those that have filled the pool.
+                    (false, true) if self.account == Account::Requests => SMALL_OVERDRAFTS_MAX / 2,
+                    (false, _) => return false,
+                };
+                self.take_overdraft(class, |count| count < count_max || waited.is_overdue)
+            }
+            Class::Medium
+                if fits && self.take_overdraft(class, |count| count < MEDIUM_OVERDRAFTS_MAX) =>
+            {
+                true
+            }
+            Class::Medium | Class::Large => fits && self.overdraws_much(more, free, waited),
+        }
+    }
+
+    /// The same for the one overdraft that has no limit but the process' memory.
+    fn overdraws_much(&mut self, more: usize, free: usize, waited: Waited) -> bool {
+        let (memory, pool) = (&self.memory, self.pool());
+        // One overdraft after the other would fill the process with replies that nobody reads.
+        let unread = memory.all_held_bytes().saturating_sub(memory.reserved_bytes());
+        let may_begin = self.account == Account::Work || unread <= pool.size();
+        // A request of another node that was just refused cannot wait here, and is sent again. One that has much
+        // already must go on, or that claim would wait for it.
+        let leaves_claim = self.bytes > SMALL_BYTES_MAX || more + pool.claimed_bytes() <= free;
+        // A request keeps its memory until it has its replies, so those must not wait for requests.
+        let is_overdrawn_by =
+            |account: Account| memory.lines[account as usize].overdrafts.load(Ordering::SeqCst) > 0;
+        let passes_requests = self.account == Account::Replies
+            && waited.is_starved
+            && more <= free / 2
+            && is_overdrawn_by(Account::Requests)
+            && !is_overdrawn_by(Account::Replies);
+        self.take_overdraft(Class::Large, |count| {
+            may_begin && ((count == 0 && leaves_claim) || passes_requests || waited.is_overdue)
+        })
+    }
+
+    /// Returns whether it has at least such an overdraft, or `may_join` so many others in place of its smaller one.
+    fn take_overdraft(&mut self, class: Class, may_join: impl Fn(usize) -> bool) -> bool {
+        if self.overdraft >= Some(class) {
+            return true;
+        }
+        let add = |count| may_join(count).then_some(count + 1);
+        let count = &self.pool().overdrafts[class as usize];
+        let has_joined = count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).is_ok();
+        if has_joined {
+            self.end_overdraft();
+            let line = &self.memory.lines[self.account as usize];
+            line.overdrafts.fetch_add((class == Class::Large).into(), Ordering::SeqCst);
+            self.overdraft = Some(class);
+        }
+        has_joined
+    }
+}
