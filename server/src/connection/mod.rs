@@ -609,12 +609,14 @@ impl Connection {
         let dispatch = &mut self.dispatch;
         let mut segment = std::mem::take(&mut dispatch.segment);
         segment.request.may_divide = true;
+        let is_long_pipeline = exec.is_none() && pieces::is_long_pipeline(&segment);
         let (router, needs_all_slots) = (&dispatch.node.router, segment.request.needs_all_slots);
         let mut segment = match exec.as_mut().filter(|exec| !exec.watches.is_empty()) {
             // Boxed, or every connection's future would have room for a renewal.
             Some(exec) => {
                 Box::pin(router.execute_watched(&self.sink, segment, &mut exec.watches)).await
             }
+            None if is_long_pipeline => Box::pin(self.execute_in_turn(segment)).await?,
             None => router.execute(&self.sink, dispatch.shard, segment).await,
         };
         if let Outcome::TooLong(_) | Outcome::Partial(_) = segment.response.outcome {

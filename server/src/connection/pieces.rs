@@ -8,8 +8,28 @@ use shard::{Outcome, Segment};
 
 use super::stream::End;
 use super::{Connection, OUTPUT_HIGH_BYTES};
+use crate::dispatch::Dispatch;
+
+/// A pipeline of so many commands waits its turn among the others of its thread.
+const LONG_RECORDS_MIN: usize = 64;
+
+#[inline]
+pub(super) fn is_long_pipeline(segment: &Segment) -> bool {
+    segment.request.records() >= LONG_RECORDS_MIN && segment.request.blocking().is_none()
+}
 
 impl Connection {
+    /// Executes a long pipeline, or a piece of one, once few enough others are on their way.
+    pub(super) async fn execute_in_turn(&self, segment: Box<Segment>) -> Result<Box<Segment>, End> {
+        let place = tokio::select! {
+            biased;
+            place = self.sink.0.pipelines.place() => place,
+            () = self.stream.left() => return Err(End::Closed),
+        };
+        let Dispatch { node, shard, .. } = &self.dispatch;
+        Ok(place.during(node.router.execute(&self.sink, *shard, segment)).await)
+    }
+
     /// Executes the rest of a pipeline, and takes its replies over. Leaves it as done, without any.
     pub(super) async fn flush_in_pieces(
         &mut self,
@@ -54,7 +74,7 @@ impl Connection {
             piece.clear();
             piece.request = whole.request.piece(first, records_max);
             (piece.request.needs_all_slots, sent) = (needs_all_slots, piece.request.records());
-            piece = self.dispatch.node.router.execute(&self.sink, self.dispatch.shard, piece).await;
+            piece = self.execute_in_turn(piece).await?;
         }
         (whole.response.outcome, whole.usual_room) = (Outcome::Done, piece.usual_room);
         Ok(())
