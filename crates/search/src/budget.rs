@@ -24,6 +24,7 @@ const BYTES_MAX: usize = 512 << 20;
 
 /// The steps and the time of a query for which writes wait. They wait for such queries of all clients in turn.
 const BRIEF_STEPS: u64 = 8_000_000;
+const VERY_BRIEF_STEPS: u64 = BRIEF_STEPS / 32;
 const BRIEF_TIME_MAX: Duration = Duration::from_millis(10);
 
 /// When a query ends although it has steps left.
@@ -83,6 +84,11 @@ impl Budget {
     pub fn brief() -> Budget {
         let until = Some(Deadline::Clock(Instant::now() + BRIEF_TIME_MAX));
         Budget { steps: Cell::new(BRIEF_STEPS), until, ..Budget::counted() }
+    }
+
+    /// The same while other such queries have needed more: less than a millisecond.
+    pub fn very_brief() -> Budget {
+        Budget { steps: Cell::new(VERY_BRIEF_STEPS), ..Budget::counted() }
     }
 
     /// The same budget with at most so many bytes. Beyond them it fails with [`Error::TooLarge`].

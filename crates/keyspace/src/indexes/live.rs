@@ -25,7 +25,11 @@ use crate::slot_data::SlotData;
 /// The work of one step over whole slots, in bytes of text: some tens of milliseconds, for which searches wait.
 const STEP_WEIGHT: usize = 1 << 20;
 
-/// The same for a search on a thread for which others wait, and how long that waits for the index's lock.
+/// Near the limit, a step is as small as if each unit of its weight could take so many bytes. A text of unique words
+/// takes half of that.
+const BYTES_PER_WEIGHT_MAX: usize = 128;
+
+/// The work of a step for a search on a thread for which others wait, and how long that waits for the index's lock.
 const QUICK_WEIGHT: usize = 64 << 10;
 const QUICK_WAIT: Duration = Duration::from_millis(2);
 
@@ -33,6 +37,9 @@ const QUICK_WAIT: Duration = Duration::from_millis(2);
 const PINNED_WAIT: Duration = Duration::from_millis(20);
 const ADOPTION_WAIT: Duration = Duration::from_secs(10);
 const PINNED_POLL: Duration = Duration::from_micros(200);
+
+/// Writes wait for at most one futile search of a transaction in this time. The others give up much sooner.
+const SLOW_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An index that has failed is built again when its room has grown, or the keys have shrunk, by this share.
 const CHANGE_ONE_IN: usize = 32;
@@ -61,6 +68,8 @@ pub struct LiveIndex {
     bytes: AtomicUsize,
     /// What its average record takes.
     record_bytes: AtomicUsize,
+    /// When a search in a transaction last used its full time in vain.
+    slow_search_at: Mutex<Option<Instant>>,
 }
 
 /// An index with the work on whole slots that it still needs.
@@ -73,7 +82,7 @@ pub(super) struct Built {
     doubtful: Vec<Box<[u8]>>,
     /// Counts that work.
     pub(super) progress: u64,
-    /// If it did not fit: the room that it had, and the size of the keys then.
+    /// If it did not fit: the size that it had reached, and that of the keys then.
     failure: Option<(usize, usize)>,
     /// Until a new index or another attempt is whole: the size of the keys when it began.
     began_beside: Option<usize>,
@@ -138,6 +147,7 @@ impl LiveIndex {
             statistics: Mutex::new(statistics),
             bytes: AtomicUsize::new(0),
             record_bytes: AtomicUsize::new(0),
+            slow_search_at: Mutex::default(),
         }
     }
 
@@ -173,6 +183,18 @@ impl LiveIndex {
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether a search in a transaction has just held up writes, only to be put off.
+    pub(super) fn was_brief_search_slow(&self) -> bool {
+        self.slow_search_at.lock().is_some_and(|at| at.elapsed() < SLOW_SEARCH_INTERVAL)
+    }
+
+    /// Notes that one has.
+    pub(super) fn note_slow_brief_search(&self) {
+        if !self.was_brief_search_slow() {
+            *self.slow_search_at.lock() = Some(Instant::now());
+        }
     }
 
     /// Estimates what it frees when a key of its database is deleted.
@@ -289,6 +311,8 @@ impl LiveIndex {
                 ..Built::new(Index::new(self.definition.clone()), true)
             };
         }
+        let room = limit.data_bytes.saturating_sub(keyspace.data_bytes());
+        weight_left = weight_left.min((room / BYTES_PER_WEIGHT_MAX).max(QUICK_WEIGHT));
         let awaits_eviction = limit.evicts && keyspace.data_bytes() > limit.data_bytes;
         loop {
             if built.failure.is_none() && !awaits_eviction {
@@ -322,9 +346,8 @@ impl LiveIndex {
             |before| limit.new_bytes.saturating_add(keyspace.stored_bytes().saturating_sub(before));
         let bytes_max = built.began_beside.map_or(usize::MAX, of_new).min(limit.data_bytes);
         built.began_beside = built.began_beside.filter(|_| !built.is_whole());
-        let excess = keyspace.data_bytes().saturating_sub(bytes_max);
-        if excess > 0 && !limit.evicts && self.bytes() > bytes_before {
-            let failure = Some((self.bytes().saturating_sub(excess), keyspace.stored_bytes()));
+        if keyspace.data_bytes() > bytes_max && !limit.evicts && self.bytes() > bytes_before {
+            let failure = Some((self.bytes(), keyspace.stored_bytes()));
             let empty = Built::new(Index::too_large(self.definition.clone()), true);
             let failed = std::mem::replace(built, Built { failure, ..empty });
             self.publish(built);

@@ -85,6 +85,7 @@ impl Reading<'_> {
     fn budget(&self, live: &Arc<LiveIndex>) -> Budget {
         let budget = match self.round.moment {
             _ if self.room.is_quick => Budget::quick(),
+            Moment::Briefly if live.was_brief_search_slow() => Budget::very_brief(),
             Moment::Briefly => Budget::brief(),
             _ => Budget::full(),
         };
@@ -124,7 +125,11 @@ impl Reading<'_> {
         let views: Vec<_> = [view].into_iter().chain(small).collect();
         let (definitions, unscanned_slots) = (catalog.definitions(), built.unscanned_slots());
         let source = Source { definitions, name, views: &views, unscanned_slots };
-        search::answer(self.request, self.round, &source, &budget)
+        let part = search::answer(self.request, self.round, &source, &budget);
+        if self.round.moment == Moment::Briefly && matches!(part, Err(Error::TooLong)) {
+            live.note_slow_brief_search();
+        }
+        part
     }
 }
 
