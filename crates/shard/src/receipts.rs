@@ -38,6 +38,7 @@ struct Expected {
 }
 
 /// How far an expected request has come.
+#[expect(clippy::large_enum_variant, reason = "nearly all requests are settled")]
 enum Progress {
     /// No entry has executed it. The copy of its segment is absent while apply runs it.
     Open(Option<Box<Segment>>),

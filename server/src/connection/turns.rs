@@ -34,7 +34,7 @@ impl Turns {
     }
 }
 
-/// The long pipelines that a thread has sent to their shards. Thousands at once would fill the queues between the nodes.
+/// The long pipelines that a thread has sent to their shards. Thousands at once would fill the nodes' queues.
 pub struct Pipelines(Arc<Semaphore>);
 
 /// The place of one of them.

@@ -2,8 +2,8 @@
 //!
 //! 1. [`Held::has_room`]: its pool has room. Small reservations have some more.
 //! 2. [`Held::is_free`]: it is a short buffer, and the process is not crowded.
-//! 3. [`Held::overdraws`]: it is one of the few of its [`Class`] that may exceed the pool. Requests grow step by step, and
-//!    without this they would fill the pool with their first halves and wait for each other for ever.
+//! 3. [`Held::overdraws`]: it is one of the few of its [`Class`] that may exceed the pool. Requests grow step by step,
+//!    and without this they would fill the pool with their first halves and wait for each other for ever.
 //! 4. It is starved, and the process has more memory than it was advised to.
 
 use std::sync::atomic::Ordering;

@@ -1,8 +1,8 @@
 //! Waiting for a reservation, in the order of arrival within its class.
 //!
-//! It is refused if it could never fit, if only others that wait have the memory it needs, or if the accounts have stood
-//! still for [`SILENCE_MAX`] and the process does not have the memory. If the process is just larger than usual, it gets
-//! [`SHRINKING_MAX`] to shrink.
+//! It is refused if it could never fit, if only others that wait have the memory it needs, or if the accounts have
+//! stood still for [`SILENCE_MAX`] and the process does not have the memory. If the process is just larger than usual,
+//! it gets [`SHRINKING_MAX`] to shrink.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
