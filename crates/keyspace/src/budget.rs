@@ -187,7 +187,7 @@ pub struct Allowance {
     /// Commands with [`Flags::EXPANDS`](crate::command::Flags::EXPANDS) are refused while [`Keyspace::growth`] is above
     /// this.
     growth_max: Option<i64>,
-    /// No such command that can be refused for memory takes [`Keyspace::growth`] beyond this.
+    /// No such command takes [`Keyspace::growth`] beyond this.
     ceiling: Option<i64>,
     /// Whether such a command has run.
     has_grown: bool,

@@ -4,16 +4,19 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use resp::Reply;
 
+use crate::command::Flags;
 use crate::keyspace::Keyspace;
 
-/// What a shard lacks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// What a shard lacks. The later ones refuse more.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shortage {
     /// Its data exceed `maxmemory`, or the memory of one of its machines.
     #[default]
     Memory,
     /// The disks of a quorum have hardly room for another checkpoint.
     Disk,
+    /// One of its machines is full, and what Redis allows beyond `maxmemory` has used up the reserve.
+    Reserve,
 }
 
 impl Shortage {
@@ -21,11 +24,25 @@ impl Shortage {
     pub const fn text(self) -> &'static str {
         match self {
             Shortage::Memory => "OOM command not allowed when used memory > 'maxmemory'.",
+            Shortage::Reserve => {
+                "OOM command not allowed when a machine has no memory left: delete keys, acknowledge pending entries, \
+                 or give the machines more memory"
+            }
             Shortage::Disk => {
                 "MISCONF The disk is nearly full, so commands that add data are refused: delete keys, or free or \
                  enlarge the disk"
             }
         }
+    }
+
+    /// Whether it refuses a command with these flags.
+    pub fn refuses(self, flags: Flags) -> bool {
+        flags.has(Flags::DENYOOM) || (self == Shortage::Reserve && flags.has(Flags::GROWS))
+    }
+
+    /// Whether it also stops the scripts that Redis would let go on: after their first write, or with `allow-oom`.
+    pub(crate) fn is_strict(self) -> bool {
+        self != Shortage::Memory
     }
 
     /// The reply to a refused command.
@@ -40,6 +57,10 @@ pub(crate) struct MachineRoom {
     /// For this process, and for the one of the followers that has least.
     spare_bytes: [AtomicUsize; 2],
     is_memory_full: AtomicBool,
+    /// The size of the data when a machine became full; `usize::MAX`: none is.
+    full_at_bytes: AtomicUsize,
+    /// By how much they may grow from there.
+    reserve_bytes: AtomicUsize,
     /// By how much the data of each replica of this process may grow, and how many they are.
     share_bytes: AtomicUsize,
     replicas: AtomicUsize,
@@ -50,7 +71,16 @@ impl Default for MachineRoom {
         let spare_bytes = [usize::MAX; 2].map(AtomicUsize::new);
         let (is_disk_full, is_memory_full) = Default::default();
         let (share_bytes, replicas) = (usize::MAX.into(), 1.into());
-        MachineRoom { is_disk_full, spare_bytes, is_memory_full, share_bytes, replicas }
+        let (full_at_bytes, reserve_bytes) = (usize::MAX.into(), 0.into());
+        MachineRoom {
+            is_disk_full,
+            spare_bytes,
+            is_memory_full,
+            full_at_bytes,
+            reserve_bytes,
+            share_bytes,
+            replicas,
+        }
     }
 }
 
@@ -67,6 +97,36 @@ impl Keyspace {
     pub fn set_own_memory(&self, spare_bytes: usize, is_full: bool) {
         self.machine.spare_bytes[0].store(spare_bytes, Ordering::Relaxed);
         self.machine.is_memory_full.store(is_full, Ordering::Relaxed);
+        self.note_fullness();
+    }
+
+    fn note_fullness(&self) {
+        let (full_at, order) = (&self.machine.full_at_bytes, Ordering::Relaxed);
+        if !self.is_memory_full() {
+            full_at.store(usize::MAX, order);
+        } else if full_at.load(order) == usize::MAX {
+            full_at.store(self.lasting_bytes(), order);
+        }
+    }
+
+    /// The size of the data, without indexes that may yet fail.
+    pub fn lasting_bytes(&self) -> usize {
+        self.data_bytes().saturating_sub(self.unfinished_index_bytes())
+    }
+
+    /// Notes by how much its data may grow while a machine is full, so that consumers can drain their queues.
+    pub fn set_reserve(&self, bytes: usize) {
+        self.machine.reserve_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// What is left of the reserve; `None`: no machine is full.
+    #[inline]
+    pub fn reserve_bytes(&self) -> Option<usize> {
+        let full_at = self.machine.full_at_bytes.load(Ordering::Relaxed);
+        (full_at < usize::MAX).then(|| {
+            (full_at + self.machine.reserve_bytes.load(Ordering::Relaxed))
+                .saturating_sub(self.lasting_bytes())
+        })
     }
 
     /// Notes by how much its data may grow if those of all `replicas` of this process do.
@@ -78,6 +138,7 @@ impl Keyspace {
     /// Notes the least that a follower has left; 0: its data must not grow.
     pub fn set_followers_memory(&self, spare_bytes: usize) {
         self.machine.spare_bytes[1].store(spare_bytes, Ordering::Relaxed);
+        self.note_fullness();
     }
 
     /// What was noted for this process.
@@ -109,6 +170,11 @@ impl Keyspace {
         let parts = self.machine.replicas.load(Ordering::Relaxed) + UNUSED_PARTS;
         let bytes = (spare_bytes / parts).min(self.machine.share_bytes.load(Ordering::Relaxed));
         i64::try_from(bytes.max(DRAFT_BYTES_MIN)).unwrap_or(i64::MAX)
+    }
+
+    /// The same within the reserve, if a machine is full.
+    pub fn ceiling_bytes(&self) -> i64 {
+        self.result_bytes_max().min(self.reserve_bytes().map_or(i64::MAX, |bytes| bytes as i64))
     }
 
     /// Notes whether its shard has [`Shortage::Disk`]. Only those who admit commands ask; apply does not.

@@ -71,11 +71,13 @@ impl<'a> Txn<'a> {
     fn begin_expanding(&mut self, spec: &Spec, is_in_transaction: bool) -> bool {
         let (allowance, growth) = (&self.writer.allowance, self.writer.growth);
         let may_refuse = spec.flags.has(Flags::DENYOOM);
-        let headroom = allowance.headroom(growth).filter(|_| may_refuse);
+        let headroom = allowance.headroom(growth);
         self.counts_growth = allowance.counts_growth() || headroom.is_some();
         if let Some(headroom) = headroom {
-            let Ok(headroom) = usize::try_from(headroom) else { return false };
-            self.view.budget().set_headroom(headroom);
+            if headroom < 0 && may_refuse {
+                return false;
+            }
+            self.view.budget().set_headroom(usize::try_from(headroom).unwrap_or(0));
         }
         allowance.admits_growth(growth, is_in_transaction || !may_refuse)
     }

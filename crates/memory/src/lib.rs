@@ -36,7 +36,7 @@ use tokio::sync::Notify;
 pub use self::chunks::CHUNK_BYTES;
 pub use self::crowd::{FREE_ROOM_BYTES, UNCOUNTED_BYTES_MAX};
 pub use self::lanes::{Lane, Turn};
-pub use self::plan::{Plan, advised_bytes};
+pub use self::plan::{Backlog, Demand, Plan, advised_bytes};
 pub use self::pool::{Held, NoRoom, SMALL_BYTES_MAX};
 pub use self::system::Usage;
 
@@ -76,14 +76,11 @@ impl Account {
 
 /// A replica, whose data share the process.
 pub trait Tenant: Send + Sync {
-    /// The size of its data and indexes.
-    fn data_bytes(&self) -> usize;
+    /// What it takes now. Must be quick, and must not measure.
+    fn demand(&self) -> Demand;
 
-    /// Its `maxmemory`; 0: none.
-    fn data_bytes_max(&self) -> usize;
-
-    /// Tells it the result of a measurement. Must be quick, and must not measure.
-    fn follow(&self, plan: &Plan);
+    /// Tells it the result of a measurement, and the demands of the `others`. The same holds for this.
+    fn follow(&self, plan: &Plan, others: &mut dyn Iterator<Item = &Demand>);
 }
 
 /// Where the limit and the use of a process are read.
@@ -218,8 +215,7 @@ impl Memory {
         state.tenants.retain(|tenant| tenant.strong_count() > 0);
         let tenants: Vec<Arc<dyn Tenant>> =
             state.tenants.iter().filter_map(Weak::upgrade).collect();
-        let sizes: Vec<(usize, usize)> =
-            tenants.iter().map(|it| (it.data_bytes(), it.data_bytes_max())).collect();
+        let demands: Vec<Demand> = tenants.iter().map(|it| it.demand()).collect();
         let held = self.all_held_bytes();
         let charged = held.saturating_sub(self.reserved_bytes());
         let usage = match &mut state.source {
@@ -232,17 +228,19 @@ impl Memory {
                 usage
             }
             Source::Model => {
-                let used_bytes = charged + sizes.iter().map(|(bytes, _)| bytes).sum::<usize>();
+                let used_bytes = charged + demands.iter().map(|it| it.bytes).sum::<usize>();
                 Usage::of_process(state.configured_bytes, used_bytes)
             }
         };
-        let plan = Plan::of(usage, &sizes, charged, &mut state.short_at_bytes);
+        let plan = Plan::of(usage, &demands, charged, &mut state.short_at_bytes);
         state.plan = plan;
         self.measure_at_bytes.store(held + UNMEASURED_BYTES_MAX, Ordering::Relaxed);
         self.clients.set_size(plan.clients_bytes);
         self.work.set_size(plan.work_bytes);
         self.table_bytes_max.store(plan.table_bytes(), Ordering::Relaxed);
-        tenants.iter().for_each(|tenant| tenant.follow(&plan));
+        for (index, tenant) in tenants.iter().enumerate() {
+            tenant.follow(&plan, &mut demands[..index].iter().chain(&demands[index + 1..]));
+        }
         if plan.is_short {
             self.note_pressure();
         }

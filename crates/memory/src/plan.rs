@@ -21,8 +21,41 @@ const WORK_ONE_IN: usize = 16;
 const WORK_BYTES_MIN: usize = 8 << 20;
 const CLIENTS_BYTES_MIN_MAX: usize = 64 << 20;
 
+/// The data of a full process may grow by this share of it, and those of a replica by at most so much. With the log's
+/// buffers, that can take three times as much of the margin.
+const RESERVE_ONE_IN: usize = 128;
+const RESERVE_BYTES_MAX: usize = 8 << 20;
+
 /// The tables of all replicas have this share.
 const TABLES_ONE_IN: usize = 16;
+
+/// A restart loads each replica's checkpoint and replays its log, so each passes through its largest size since. Those
+/// sizes together may exceed the limit for the data by this share of the process.
+const REPLAY_ONE_IN: usize = 16;
+
+/// What one replica takes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Demand {
+    /// The size of its data and indexes.
+    pub bytes: usize,
+    /// Its `maxmemory`; 0: none.
+    pub bytes_max: usize,
+    /// By how much its data have been larger since its checkpoint.
+    pub shrunk_bytes: usize,
+    /// `None`: it has the current data of its shard.
+    pub backlog: Option<Backlog>,
+}
+
+/// A replica that has yet to catch up. Its data may be far more than its shard has by now.
+#[derive(Clone, Copy, Debug)]
+pub struct Backlog {
+    /// By how much it has grown since it fell behind, with what it is receiving.
+    pub growth_bytes: i64,
+    /// Whether it has got anywhere lately.
+    pub is_moving: bool,
+    /// It is loading its own checkpoint and log, so nobody knows yet how much memory is free.
+    pub is_loading: bool,
+}
 
 /// The memory that a process should have for replicas with these values of `maxmemory`. Checkpoints and fragmentation
 /// take up to a third of the data.
@@ -45,6 +78,8 @@ pub struct Plan {
     pub is_short: bool,
     /// By how much the data of each replica may grow, if all do; 0: the process is full.
     pub growth_bytes: usize,
+    /// A replica with more [`Demand::shrunk_bytes`] has to make a checkpoint, or it would soon stop all growth.
+    pub shrunk_bytes_max: usize,
     /// How many replicas there are; at least 1.
     pub replicas: usize,
     /// What requests and replies may take without waiting.
@@ -58,16 +93,16 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// `replicas` has each one's size and `maxmemory`. `short_at_bytes` is kept from one plan to the next.
+    /// `short_at_bytes` is kept from one plan to the next.
     pub(crate) fn of(
         usage: Usage,
-        replicas: &[(usize, usize)],
+        replicas: &[Demand],
         charged_bytes: usize,
         short_at_bytes: &mut Option<usize>,
     ) -> Plan {
         let (limit, count) = (usage.limit_bytes, replicas.len().max(1));
-        let data: usize = replicas.iter().map(|(bytes, _)| bytes).sum();
-        let maxmemory = || replicas.iter().map(|(_, max)| *max);
+        let data: usize = replicas.iter().map(|it| it.bytes).sum();
+        let maxmemory = || replicas.iter().map(|it| it.bytes_max);
         let wanted = (!replicas.is_empty() && maxmemory().all(|max| max > 0))
             .then(|| (maxmemory().fold(0, usize::saturating_add), advised_bytes(maxmemory())));
         let fitting = wanted.filter(|(sum, _)| fits(*sum, limit)).map_or(0, |(sum, _)| sum);
@@ -84,6 +119,11 @@ impl Plan {
             Some(bytes) => bytes.max(fitting + fitting / 32).saturating_sub(data),
             None => spare_bytes,
         };
+        // One replica alone has had its largest size before.
+        let shrunk: usize = replicas.iter().filter(|_| count > 1).map(|it| it.shrunk_bytes).sum();
+        let slack = limit / REPLAY_ONE_IN;
+        let room = room.min(data_max.saturating_sub(data + shrunk.saturating_sub(slack)));
+        let is_replay_tight = count > 1 && data + shrunk + slack > data_max;
         let target = wanted.map_or(limit, |(_, advised)| advised.min(limit));
         let work_bytes = (target / WORK_ONE_IN).max(WORK_BYTES_MIN);
         // Half of what is left when the data have reached `maxmemory`.
@@ -99,7 +139,8 @@ impl Plan {
             spare_bytes,
             transient_bytes: usage.own_bytes.saturating_sub(lasting + charged_bytes),
             is_short,
-            growth_bytes: room.min(data_max.saturating_sub(data)) / count,
+            growth_bytes: room / count,
+            shrunk_bytes_max: if is_replay_tight { slack / count } else { usize::MAX },
             replicas: count,
             clients_bytes: for_clients(spare_bytes.min(spare_of_target)),
             clients_bytes_max: for_clients(spare_bytes),
@@ -111,6 +152,11 @@ impl Plan {
     /// What each replica may use for a table whose entries it can drop, such as the keys that its clients cache.
     pub fn table_bytes(&self) -> usize {
         self.usage.limit_bytes / TABLES_ONE_IN / self.replicas
+    }
+
+    /// What each replica of a full process has for the writes that Redis allows beyond `maxmemory`.
+    pub fn reserve_bytes(&self) -> usize {
+        (self.usage.limit_bytes / RESERVE_ONE_IN / self.replicas).min(RESERVE_BYTES_MAX)
     }
 
     /// Whether commands that add data have to be refused.
@@ -159,8 +205,12 @@ mod tests {
 
     const MB: usize = 1 << 20;
 
+    fn demand(mb: usize, max_mb: usize) -> Demand {
+        Demand { bytes: mb * MB, bytes_max: max_mb * MB, ..Demand::default() }
+    }
+
     fn plan(limit_mb: usize, used_mb: usize, replicas: &[(usize, usize)]) -> Plan {
-        let replicas: Vec<_> = replicas.iter().map(|(data, max)| (data * MB, max * MB)).collect();
+        let replicas: Vec<_> = replicas.iter().map(|(mb, max)| demand(*mb, *max)).collect();
         Plan::of(Usage::of_process(limit_mb * MB, used_mb * MB), &replicas, 0, &mut None)
     }
 
@@ -189,8 +239,19 @@ mod tests {
     #[test]
     fn deleted_keys_make_room_though_the_process_stays_as_large() {
         let (usage, mut short_at) = (Usage::of_process(1024 * MB, 970 * MB), None);
-        let mut is_full = |mb| Plan::of(usage, &[(mb * MB, 0)], 0, &mut short_at).is_full();
+        let mut is_full = |mb| Plan::of(usage, &[demand(mb, 0)], 0, &mut short_at).is_full();
         assert_eq!([700, 600, 700].map(&mut is_full), [true, false, true]);
+    }
+
+    #[test]
+    fn one_replica_gets_the_room_of_another_only_after_its_checkpoint() {
+        let with_shrunk = |mb| {
+            let replicas = [Demand { shrunk_bytes: mb * MB, ..demand(0, 0) }, demand(100, 0)];
+            Plan::of(Usage::of_process(1024 * MB, 200 * MB), &replicas, 0, &mut None)
+        };
+        let [before, after] = [750, 0].map(with_shrunk);
+        assert_eq!((before.is_full(), before.shrunk_bytes_max), (true, 32 * MB));
+        assert_eq!((after.is_full(), after.shrunk_bytes_max), (false, usize::MAX));
     }
 
     #[test]
@@ -203,7 +264,7 @@ mod tests {
     #[test]
     fn other_programs_do_not_stop_the_writes_of_a_shard() {
         let usage = Usage { limit_bytes: 1024 * MB, free_bytes: 0, own_bytes: 100 * MB };
-        let plan = Plan::of(usage, &[(50 * MB, 0)], 0, &mut None);
+        let plan = Plan::of(usage, &[demand(50, 0)], 0, &mut None);
         assert_eq!((plan.is_full(), plan.reported_bytes()), (true, None));
     }
 }

@@ -114,10 +114,12 @@ pub(crate) fn must_evict(settings: &Settings, keyspace: &Keyspace) -> bool {
 /// Why a shard refuses the writes that add data, if it does.
 #[inline]
 pub(crate) fn shortage(settings: &Settings, keyspace: &Keyspace) -> Option<Shortage> {
-    // The disk first, since it refuses more.
-    match keyspace.is_disk_full() {
-        true => Some(Shortage::Disk),
-        false => is_full(settings, keyspace, 0).then_some(Shortage::Memory),
+    if keyspace.reserve_bytes() == Some(0) {
+        Some(Shortage::Reserve)
+    } else if keyspace.is_disk_full() {
+        Some(Shortage::Disk)
+    } else {
+        is_full(settings, keyspace, 0).then_some(Shortage::Memory)
     }
 }
 
@@ -126,13 +128,9 @@ pub(crate) fn shortage(settings: &Settings, keyspace: &Keyspace) -> Option<Short
 pub(crate) fn is_full(settings: &Settings, keyspace: &Keyspace, extra_bytes: usize) -> bool {
     let limit = settings.maxmemory_bytes();
     let is_beyond_limit = limit > 0
-        && (lasting_bytes(keyspace) + extra_bytes) as u64 > limit
+        && (keyspace.lasting_bytes() + extra_bytes) as u64 > limit
         && !settings.eviction().is_some_and(|eviction| keyspace.can_evict(eviction));
     is_beyond_limit || keyspace.is_memory_full()
-}
-
-fn lasting_bytes(keyspace: &Keyspace) -> usize {
-    keyspace.data_bytes().saturating_sub(keyspace.unfinished_index_bytes())
 }
 
 /// How many bytes may be added until the next chance to evict; negative if the data are too large, `None` without a
@@ -140,7 +138,7 @@ fn lasting_bytes(keyspace: &Keyspace) -> usize {
 pub(crate) fn room_bytes(settings: &Settings, keyspace: &Keyspace) -> Option<i64> {
     let of_setting = |limit| match settings.eviction().is_some_and(|it| keyspace.can_evict(it)) {
         true => limit,
-        false => limit - lasting_bytes(keyspace) as i64,
+        false => limit - keyspace.lasting_bytes() as i64,
     };
     let limit = i64::try_from(settings.maxmemory_bytes()).ok().filter(|limit| *limit > 0);
     let of_machines = Some(keyspace.draft_bytes_max()).filter(|bytes| *bytes < AMPLE_BYTES);
@@ -153,8 +151,7 @@ pub(crate) fn growth_limits(settings: &Settings, keyspace: &Keyspace) -> GrowthL
     let room = room_bytes(settings, keyspace).filter(|_| level >= level::TRANSACTIONS);
     GrowthLimits {
         max: room.map(|room| growth.saturating_add(room)),
-        ceiling: (level >= level::HEALTH)
-            .then(|| growth.saturating_add(keyspace.result_bytes_max())),
+        ceiling: (level >= level::HEALTH).then(|| growth.saturating_add(keyspace.ceiling_bytes())),
     }
 }
 

@@ -87,6 +87,7 @@ mod admit;
 mod admit_large;
 mod apply;
 mod blocked;
+mod catch_up;
 mod client_events;
 mod clock;
 mod consistency;

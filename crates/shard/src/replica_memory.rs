@@ -3,16 +3,21 @@
 use std::sync::{Arc, OnceLock};
 
 use keyspace::{IndexLimit, Keyspace};
-use memory::{Plan, Tenant};
+use memory::{Backlog, Demand, Plan, Tenant};
+use parking_lot::Mutex;
 use raft::Group;
 use settings::Settings;
 
+use crate::catch_up::{CatchUp, Sample};
 use crate::witness::Witness;
 
 /// An index that exists fails when it takes the data beyond `maxmemory` by this share and this much. Indexes grow
 /// after their writes, so a full shard is always a little beyond it.
 const INDEX_EXCESS_ONE_IN: usize = 16;
 const INDEX_EXCESS_BYTES_MIN: usize = 8 << 20;
+
+/// A new index leaves this share of the process' memory to writes.
+const KEPT_FOR_WRITES_ONE_IN: usize = 32;
 
 /// No index fails while its shard is smaller. The log may create it again after `maxmemory` was lowered.
 const UNLIMITED_BYTES_MAX: usize = 8 << 20;
@@ -27,29 +32,45 @@ pub(crate) struct ReplicaMemory {
     pub(crate) witness: Arc<Witness>,
     /// Set when the data are loaded.
     pub(crate) group: OnceLock<Group>,
+    pub(crate) catch_up: Mutex<CatchUp>,
 }
 
 impl Tenant for ReplicaMemory {
-    fn data_bytes(&self) -> usize {
-        self.keyspace.memory_bytes()
+    fn demand(&self) -> Demand {
+        let (bytes, bytes_max) = (self.keyspace.memory_bytes(), self.data_bytes_max());
+        let Some(group) = self.group.get() else {
+            let loading = Backlog { growth_bytes: 0, is_moving: true, is_loading: true };
+            return Demand { bytes, bytes_max, shrunk_bytes: 0, backlog: Some(loading) };
+        };
+        let mut catch_up = self.catch_up.lock();
+        catch_up.note(Sample::of(group));
+        let backlog = catch_up.backlog(|| group.expected_machine_bytes());
+        Demand { bytes, bytes_max, shrunk_bytes: group.shrunk_bytes() as usize, backlog }
     }
 
-    fn data_bytes_max(&self) -> usize {
-        usize::try_from(self.settings.maxmemory_bytes()).unwrap_or(usize::MAX)
-    }
-
-    fn follow(&self, plan: &Plan) {
+    fn follow(&self, plan: &Plan, others: &mut dyn Iterator<Item = &Demand>) {
+        self.keyspace.set_reserve(plan.reserve_bytes());
         self.keyspace.set_own_memory(plan.spare_bytes, plan.is_full());
         self.keyspace.set_share_of_memory(plan.growth_bytes, plan.replicas);
         self.keyspace.set_index_limit(self.index_limit(plan));
         let for_replies =
             self.witness.bytes().saturating_add(plan.spare_bytes) / KEPT_REPLIES_ONE_IN;
         self.witness.set_limits(self.keyspace.draft_bytes_max(), for_replies.max(plan.work_bytes));
-        self.group.get().inspect(|group| group.report_memory(plan.reported_bytes()));
+        let Some(group) = self.group.get() else { return };
+        group.report_memory(plan.reported_bytes());
+        let backlogs = others.filter_map(|other| other.backlog);
+        group.limit_intake(self.catch_up.lock().bytes_max(backlogs, plan.growth_bytes));
+        if group.shrunk_bytes() as usize > plan.shrunk_bytes_max && !group.disk_room().is_full {
+            group.hurry_checkpoint();
+        }
     }
 }
 
 impl ReplicaMemory {
+    fn data_bytes_max(&self) -> usize {
+        usize::try_from(self.settings.maxmemory_bytes()).unwrap_or(usize::MAX)
+    }
+
     fn index_limit(&self, plan: &Plan) -> IndexLimit {
         let with_excess = |bytes: usize| {
             bytes.saturating_add(bytes / INDEX_EXCESS_ONE_IN + INDEX_EXCESS_BYTES_MIN)
@@ -65,6 +86,8 @@ impl ReplicaMemory {
         let is_empty = || (0..self.keyspace.databases()).all(|db| self.keyspace.is_empty(db));
         let evicts =
             self.settings.eviction().is_some_and(|it| self.keyspace.can_evict(it) || is_empty());
+        let fitting =
+            fitting.saturating_sub(plan.usage.limit_bytes / KEPT_FOR_WRITES_ONE_IN / plan.replicas);
         IndexLimit {
             data_bytes: of_setting.map_or(of_machine, |bytes| bytes.min(of_machine)),
             new_bytes: maxmemory

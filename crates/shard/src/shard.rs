@@ -231,7 +231,10 @@ impl Shard {
     /// The error for a write that is refused because memory or disk is full.
     #[inline]
     pub fn refuses_write(&self, spec: &Spec) -> Option<Reply<'static>> {
-        if spec.flags.has(Flags::DENYOOM) { self.shortage().map(Shortage::reply) } else { None }
+        if !(spec.flags.has(Flags::DENYOOM) || spec.flags.has(Flags::GROWS)) {
+            return None;
+        }
+        self.shortage().filter(|shortage| shortage.refuses(spec.flags)).map(Shortage::reply)
     }
 
     /// Why writes that add data are refused, if they are. Only the leader knows of a full disk.

@@ -99,6 +99,7 @@ impl Shard {
             settings: settings.clone(),
             witness: machine.witness.clone(),
             group: OnceLock::new(),
+            catch_up: Default::default(),
         });
         // A gateway has no data, and no `maxmemory` to be advised for.
         if group.group != cluster::fleet::GATEWAY_SHARD {
@@ -117,7 +118,9 @@ impl Shard {
         let skipping = skipping.map_err(|error| StartError::File(data_dir.clone(), error))?;
         let group = Group::start(group, storage, Arc::new(skipping), peers).await?;
         tenant.group.get_or_init(|| group.clone());
-        tasks.spawn(indexes::run(keyspace.clone(), group.clone(), data_dir, index_work));
+        memory.measure();
+        let for_indexes = (group.clone(), memory.clone());
+        tasks.spawn(indexes::run(keyspace.clone(), for_indexes, data_dir, index_work));
         let reader =
             Reader::new((keyspace.clone(), machine.slots.clone()), metrics.clone(), memory.clone());
         let replica_lag = ReplicaLag::new(settings.clone(), group.clone(), Handle::current());

@@ -10,6 +10,7 @@ mod disk_watch;
 mod election_timer;
 mod forming;
 mod growth;
+mod intake;
 mod learner_progress;
 mod lease;
 mod members;
@@ -237,6 +238,7 @@ struct Inner {
     /// The snapshots that are being sent, with their progress.
     snapshot_transfers: Arc<SnapshotTransfers>,
     disks: Arc<DiskStates>,
+    intake: intake::Intake,
     /// Allows one leadership transfer at a time, so that the end of one does not restore a lease that
     /// another revoked.
     transfer_lock: tokio::sync::Mutex<()>,

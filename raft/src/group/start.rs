@@ -199,6 +199,7 @@ fn assemble(
         vote_leases: Arc::clone(&network.vote_leases),
         snapshot_transfers: Arc::clone(&network.snapshot_transfers),
         disks: Arc::clone(&network.disks),
+        intake: super::intake::Intake::new(Arc::clone(&network.growth), network.log.clone()),
         transfer_lock: tokio::sync::Mutex::new(()),
         membership_lock: tokio::sync::Mutex::new(()),
         leaving: super::members::Leaving::default(),
@@ -412,7 +413,9 @@ async fn checkpoint_when_due(
             },
         }
         // The next applied entry notifies again.
-        if snapshot_transfers.is_any() && !growth.calls_for(CHECKPOINTS_POSTPONED_MAX) {
+        if snapshot_transfers.is_any()
+            && !(growth.is_urgent() || growth.calls_for(CHECKPOINTS_POSTPONED_MAX))
+        {
             continue;
         }
         if sequencer.begin_checkpoint().await.is_err() {

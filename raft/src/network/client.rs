@@ -464,8 +464,9 @@ impl NetSnapshot<TypeConfig> for Link {
         let (parts, received) = mpsc::channel(limits::SNAPSHOT_PARTS_IN_FLIGHT);
         let (hub, bytes_per_s) =
             (self.network.peers.hub().clone(), self.network.snapshot_bytes_per_s);
-        let reader =
-            tokio::spawn(Outgoing { checkpoint, resumed, hub, bytes_per_s }.send(vote, parts));
+        let memory_bytes = self.network.growth.machine_bytes_at_checkpoint();
+        let outgoing = Outgoing { checkpoint, resumed, memory_bytes, hub, bytes_per_s };
+        let reader = tokio::spawn(outgoing.send(vote, parts));
         let taken = Arc::downgrade(&transfer);
         let received = ReceiverStream::new(received).inspect(move |_| {
             if let Some(transfer) = taken.upgrade() {

@@ -36,6 +36,8 @@ pub(super) struct Outgoing {
     pub(super) checkpoint: Checkpoint,
     /// How many chunks the receiver has; `None`: its version neither resumes nor takes compressed chunks.
     pub(super) resumed: Option<u64>,
+    /// What its state takes in memory.
+    pub(super) memory_bytes: u64,
     pub(super) hub: Hub,
     /// 0: no limit.
     pub(super) bytes_per_s: u64,
@@ -55,6 +57,7 @@ impl Outgoing {
             vote: Some(wire::vote(&vote)),
             manifest: Some(manifest.encode()),
             resumed_chunks,
+            memory_bytes: self.memory_bytes,
         };
         if !send(Part::Head(head)).await {
             return Ok(());

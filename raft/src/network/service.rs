@@ -322,6 +322,7 @@ fn append_stream(
         let (refused, is_replaced) = (Arc::clone(&refused), is_replaced.clone());
         async move {
             group.wait_for_room().await;
+            group.wait_for_memory().await;
             let request = match requests.message().await {
                 Ok(Some(request)) => request,
                 Ok(None) => return None,
@@ -384,6 +385,9 @@ async fn receive_snapshot(
     check_history(group, &vote, manifest.last.into_iter()).await?;
     let (chunks, resumed) = (manifest.chunks(), head.resumed_chunks);
     tracing::info!(group = group.id(), from, chunks, resumed, "receiving a snapshot");
+    let stored_bytes = manifest.units.values().map(|unit| unit.bytes).sum();
+    let _arriving = group.expect_snapshot(head.memory_bytes.max(stored_bytes));
+    group.wait_for_memory().await;
 
     let (sender, receiver) = mpsc::channel(limits::SNAPSHOT_PARTS_IN_FLIGHT);
     let checkpoints = Arc::clone(group.checkpoints());

@@ -289,7 +289,7 @@ async fn a_snapshot_that_breaks_off_or_is_damaged_changes_nothing() {
     let head = pb::snapshot_part::Part::Head(pb::SnapshotHead {
         vote,
         manifest: Some(manifest),
-        resumed_chunks: 0,
+        ..pb::SnapshotHead::default()
     });
     let chunk = |data: &'static [u8], checksum| {
         let data = bytes::Bytes::from_static(data);
@@ -336,7 +336,7 @@ async fn a_disk_that_fills_under_a_snapshot_ends_the_node() {
         ..pb::Manifest::default()
     });
     let head =
-        pb::snapshot_part::Part::Head(pb::SnapshotHead { vote, manifest, resumed_chunks: 0 });
+        pb::snapshot_part::Part::Head(pb::SnapshotHead { vote, manifest, ..Default::default() });
     let data = bytes::Bytes::from_static(b"state");
     let chunk = pb::Chunk {
         unit: 1,
@@ -370,6 +370,7 @@ async fn an_interrupted_snapshot_is_resumed_and_its_chunks_are_compressed() {
         let outgoing = outgoing::Outgoing {
             checkpoint: checkpoint.clone(),
             resumed,
+            memory_bytes: 0,
             hub: Hub::default(),
             bytes_per_s: 0,
         };

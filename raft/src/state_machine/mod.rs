@@ -5,6 +5,8 @@
 //! that uses the checkpoint store, runs on a blocking thread. Invariant: `applied` and `membership` change
 //! only together with the machine.
 
+mod footprint;
+
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
+use self::footprint::Footprint;
 use crate::checkpoint::{Checkpoint, Checkpoints, background};
 use crate::disk::volume::Demand;
 use crate::large::{is_large, off_thread};
@@ -84,6 +87,10 @@ pub(crate) struct LogGrowth {
     building: AtomicBool,
     /// As of the current checkpoint.
     basis: Mutex<Sizes>,
+    /// The memory of the machine.
+    pub(crate) footprint: Footprint,
+    /// The next checkpoint was asked for, and is not postponed.
+    is_urgent: AtomicBool,
     /// Notified after every [`GROWTH_STEP_BYTES`].
     pub(crate) grown: Notify,
     /// Notified when a checkpoint is due.
@@ -104,6 +111,8 @@ impl LogGrowth {
             bytes_max,
             building: AtomicBool::new(false),
             basis: Mutex::default(),
+            footprint: Footprint::default(),
+            is_urgent: AtomicBool::new(false),
             grown: Notify::new(),
             due: Notify::new(),
             made: Notify::new(),
@@ -127,6 +136,31 @@ impl LogGrowth {
         if self.calls_for(1) && !self.building.load(Ordering::Relaxed) {
             self.due.notify_one();
         }
+    }
+
+    /// Makes a checkpoint due, unless one is being made.
+    pub(crate) fn hurry(&self) {
+        if !self.is_building() {
+            self.is_urgent.store(true, Ordering::Relaxed);
+            self.due.notify_one();
+        }
+    }
+
+    /// Whether that was called since the last checkpoint began.
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.is_urgent.load(Ordering::Relaxed)
+    }
+
+    /// The size of the machine in the current checkpoint.
+    pub(crate) fn machine_bytes_at_checkpoint(&self) -> u64 {
+        self.basis.lock().machine_bytes
+    }
+
+    /// The machine was replaced by the current checkpoint.
+    fn note_restored(&self, machine: &dyn Machine) {
+        let sizes = self.sizes(machine);
+        *self.basis.lock() = sizes;
+        self.footprint.reset(sizes.machine_bytes);
     }
 
     /// Whether enough was applied since the last checkpoint to justify this many.
@@ -180,6 +214,8 @@ impl LogGrowth {
 
     fn begin(&self) {
         self.building.store(true, Ordering::Relaxed);
+        self.is_urgent.store(false, Ordering::Relaxed);
+        self.footprint.begin_checkpoint();
         self.entries.store(0, Ordering::Relaxed);
         self.bytes.store(0, Ordering::Relaxed);
     }
@@ -216,7 +252,7 @@ impl StateMachine {
         if let Some(checkpoint) = state.checkpoints.current() {
             restore(group, &*state.machine, &checkpoint)?;
             state.growth.end(checkpoint.bytes());
-            *state.growth.basis.lock() = state.growth.sizes(&*state.machine);
+            state.growth.note_restored(&*state.machine);
             state.applied = checkpoint.manifest().last;
             state.membership = checkpoint.manifest().membership.clone();
         }
@@ -421,6 +457,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(entry) = entries.next().await {
             let (entry, responder) = entry?;
             bytes += self.apply_entry(entry).await?;
+            self.growth.footprint.note(self.machine.bytes());
             count += 1;
             if let Some(responder) = responder {
                 responder.send(());
@@ -470,7 +507,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         });
         *self.last_made.lock() = None;
         installed.await.map_err(io::Error::other)?.map_err(|error| self.fail(&error))?;
-        *self.growth.basis.lock() = self.growth.sizes(&*self.machine);
+        self.growth.note_restored(&*self.machine);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.level.raise_to(level);
@@ -519,7 +556,10 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 built => {
                     drop(base);
                     checkpoints.remove_unused();
-                    built.inspect(|_| *growth.basis.lock() = sizes)
+                    built.inspect(|_| {
+                        *growth.basis.lock() = sizes;
+                        growth.footprint.end_checkpoint();
+                    })
                 }
             }
         });

@@ -12,7 +12,7 @@ use super::{MB, info};
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[track_caller]
-fn expect_oom(reply: &Value) {
+pub(super) fn expect_oom(reply: &Value) {
     assert!(
         matches!(reply, Value::Error(text) if text.starts_with("OOM ")),
         "{:.100}",
@@ -21,7 +21,7 @@ fn expect_oom(reply: &Value) {
 }
 
 /// Stores values until that is refused, and returns their number.
-fn fill(client: &mut Client) -> usize {
+pub(super) fn fill(client: &mut Client) -> usize {
     let value = "x".repeat(100_000);
     let refused = (0..5_000)
         .map(|n| (n, client.call(&["SET", &n.to_string(), &value])))

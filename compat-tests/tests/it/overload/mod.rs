@@ -5,8 +5,10 @@ mod crowds;
 mod full;
 mod long_replies;
 mod machines;
+mod reserve;
 mod scripts;
 mod searches;
+mod shifts;
 
 use compat_tests::client::Client;
 use compat_tests::overload::{CASES, Overload};

@@ -111,6 +111,8 @@ impl Flags {
     pub const EXPOSES: Flags = Flags(1 << 46);
     /// Not in Redis: a server command whose reply may be much longer than its request (CLIENT LIST, COMMAND).
     pub const REPORTS: Flags = Flags(1 << 47);
+    /// Not in Redis: a write that may add data although it has no `DENYOOM` (XREADGROUP, EXPIRE, RENAME).
+    pub const GROWS: Flags = Flags(1 << 48);
 
     /// The union of both.
     pub const fn and(self, other: Flags) -> Flags {

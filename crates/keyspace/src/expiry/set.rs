@@ -38,7 +38,7 @@ const fn spec(
         summary,
         arity: -3,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST),
         args,
         access: AccessRule::All(KeyAccess::Updates),
         events: Events::changed(|notifier, _| notifier.notify_expiry()),

@@ -183,7 +183,7 @@ pub(super) const RENAME: Command = Command {
         summary: "Renames a key, and replaces the one that has the new name.",
         arity: 3,
         keys: Keys::FIRST_TWO,
-        flags: Flags::WRITE.and(Flags::MOVES_KEY).and(Flags::EXPOSES),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::MOVES_KEY).and(Flags::EXPOSES),
         args: RENAME_ARGS,
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Overwrites]),
         events: Events::changed(notify_rename),
@@ -210,7 +210,11 @@ pub(super) const RENAMENX: Command = Command {
         summary: "Renames a key if no key has the new name.",
         arity: 3,
         keys: Keys::FIRST_TWO,
-        flags: Flags::WRITE.and(Flags::FAST).and(Flags::MOVES_KEY).and(Flags::EXPOSES),
+        flags: Flags::WRITE
+            .and(Flags::GROWS)
+            .and(Flags::FAST)
+            .and(Flags::MOVES_KEY)
+            .and(Flags::EXPOSES),
         args: RENAME_ARGS,
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Creates]),
         events: Events::changed(notify_rename),

@@ -24,7 +24,7 @@ const fn spec(name: &'static str, summary: &'static str, arity: i32, args: &'sta
         summary,
         arity,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST),
         args,
         access: AccessRule::All(KeyAccess::Updates),
         events: Events::changed(notify_expire),

@@ -23,7 +23,7 @@ pub(super) const HGETEX: Command = Command {
         summary: "Returns the values of fields of a hash, and can change when they expire.",
         arity: -5,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST),
         args: &[
             Arg::key("key"),
             Arg::new(

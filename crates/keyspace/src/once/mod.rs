@@ -93,7 +93,7 @@ fn once(engine: &mut Engine, args: Args<'_>) -> Answer<'static> {
     }
     // A kept reply has its own limit in memory, but not on disk.
     if let Some(shortage) = engine.shortage()
-        && (command.spec.flags.has(Flags::DENYOOM) || shortage == Shortage::Disk)
+        && (shortage.refuses(command.spec.flags) || shortage == Shortage::Disk)
     {
         return Err(shortage.reply());
     }

@@ -360,7 +360,7 @@ impl Engine {
             Shortage::Memory => {
                 "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"
             }
-            Shortage::Disk => Shortage::Disk.text(),
+            strict => strict.text(),
         })
     }
 
@@ -368,8 +368,7 @@ impl Engine {
         let mut context = self.context.borrow_mut();
         let eval_compat = invocation.flags.has(ScriptFlags::EVAL_COMPAT);
         let may_fill = !eval_compat && invocation.flags.has(ScriptFlags::ALLOW_OOM);
-        let shortage =
-            context.host.shortage().filter(|shortage| !may_fill || *shortage == Shortage::Disk);
+        let shortage = context.host.shortage().filter(|shortage| !may_fill || shortage.is_strict());
         let first_key = keys.first().filter(|_| context.host.is_cluster());
         context.script = Some(ScriptRun {
             db: self.db,

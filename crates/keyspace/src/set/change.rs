@@ -92,7 +92,7 @@ pub(super) const SMOVE: Command = Command {
         summary: "Moves a member from one set to another.",
         arity: 4,
         keys: Keys::FIRST_TWO,
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST),
         args: &[Arg::key("source"), Arg::key("destination"), Arg::new("member", ArgKind::String)],
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Inserts]),
         events: Events::changed(notify_move),

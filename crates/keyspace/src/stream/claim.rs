@@ -36,7 +36,7 @@ pub(super) const XCLAIM: Command = Command {
         summary: "Changes the consumer of pending entries, as if they were delivered to it.",
         arity: -6,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST),
         args: &[
             Arg::key("key"),
             GROUP,
@@ -272,7 +272,7 @@ pub(super) const XAUTOCLAIM: Command = Command {
         summary: "Changes the consumer of idle pending entries, a limited number at a time.",
         arity: -6,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST).and(Flags::COUNTS),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST).and(Flags::COUNTS),
         args: &[
             Arg::key("key"),
             GROUP,

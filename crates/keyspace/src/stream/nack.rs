@@ -24,7 +24,7 @@ pub(super) const XNACK: Command = Command {
         summary: "Releases pending entries of a group, for other consumers to claim at once.",
         arity: -7,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST),
         args: &[
             Arg::key("key"),
             Arg::new("group", ArgKind::String),

@@ -36,7 +36,11 @@ pub(super) const XREADGROUP: Command = Command {
                   ones; can block until there are new ones.",
         arity: -7,
         keys: Keys::After { keyword: "STREAMS", from: 4, options: OPTIONS },
-        flags: Flags::WRITE.and(Flags::BLOCKING).and(Flags::MOVABLE_KEYS).and(Flags::EXPANDS),
+        flags: Flags::WRITE
+            .and(Flags::GROWS)
+            .and(Flags::BLOCKING)
+            .and(Flags::MOVABLE_KEYS)
+            .and(Flags::EXPANDS),
         args: &[
             Arg::new(
                 "group_consumer",
@@ -77,9 +81,6 @@ pub(super) const XREADGROUP: Command = Command {
         put_back: None,
     }),
 };
-
-/// What a pending entry counts as, in the growth of a log entry.
-const PENDING_BYTES: i64 = 64;
 
 /// Whether XREADGROUP accepts an id.
 pub(crate) fn is_group_read_id(id: &[u8]) -> bool {
@@ -175,6 +176,7 @@ fn xreadgroup(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     if !are_plain || request.repeats_key() {
         read_group_cost::spend_on_entries(txn, &request, &all_requested)?;
     }
+    read_group_cost::spend_on_deliveries(txn, &request, &all_requested)?;
     let mut reader = GroupReader {
         consumer,
         count: request.count,
@@ -200,7 +202,7 @@ fn xreadgroup(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         })?;
         if let Some(entries) = read.flatten().flatten() {
             if requested == Requested::New && reader.adds_pending {
-                txn.grow(|| entries.len() as i64 * PENDING_BYTES);
+                txn.grow(|| (entries.len() * read_group_cost::PENDING_BYTES) as i64);
             }
             found.push((Reply::Bulk(Cow::Owned(key.to_vec())), Reply::Array(entries)));
         }

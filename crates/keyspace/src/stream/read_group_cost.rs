@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use smallvec::SmallVec;
+
 use super::Stream;
 use super::cost::{self, Reading};
 use super::id::Id;
@@ -14,6 +16,35 @@ use crate::budget::{Budget, BudgetExceeded};
 
 /// The steps to sort a pending entry among those to claim.
 const SORTING_STEPS: u64 = 16;
+
+/// What a pending entry counts as, in the growth of a log entry.
+pub(super) const PENDING_BYTES: usize = 64;
+
+/// Spends the memory of the entries that become pending. The streams must exist and have the group.
+pub(super) fn spend_on_deliveries(
+    view: &View<'_>,
+    request: &Request<'_>,
+    all_requested: &[Requested],
+) -> Result<(), BudgetExceeded> {
+    let [group, _] = request.reader.expect("checked for this command");
+    let (budget, count_max) = (view.budget(), request.count.min(request.budget.left().0));
+    let adds = |(_, requested): &(_, &Requested)| **requested == Requested::New && !request.noack;
+    let streams = request.streams().zip(all_requested).filter(adds).map(|((key, _), _)| {
+        view.peek(key)
+            .and_then(|found| found.data::<Stream>().ok())
+            .expect("the caller has found it")
+    });
+    let streams: SmallVec<[&Stream; 2]> = streams.collect();
+    let count: usize = streams.iter().map(|stream| count_max.min(stream.log.len() as usize)).sum();
+    if budget.has_headroom(count.saturating_mul(PENDING_BYTES)) {
+        return Ok(());
+    }
+    streams.into_iter().try_for_each(|stream| {
+        let last_id = stream.groups.get(group).expect("the caller has found it").progress.last_id;
+        let mut new = stream.log.range(ids_after(last_id)).take(count_max);
+        new.try_for_each(|_| budget.spend_memory(PENDING_BYTES))
+    })
+}
 
 /// Spends the names of the group and the consumer, which each stream compares and may store.
 pub(super) fn spend_on_names(budget: &Budget, request: &Request<'_>) -> Result<(), BudgetExceeded> {

@@ -75,7 +75,7 @@ pub(super) const GETEX: Command = Command {
         summary: "Returns the string at a key, and can change when the key expires.",
         arity: -2,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST),
         args: &[
             Arg::key("key"),
             Arg::new(

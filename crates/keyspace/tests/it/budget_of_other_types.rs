@@ -165,6 +165,17 @@ fn no_sketch_or_document_goes_beyond_the_ceiling() {
 }
 
 #[test]
+fn no_consumer_goes_beyond_the_ceiling() {
+    let mut world = prepared("<XADD_k_*_f_v_;_*100>XGROUP CREATE k g 0");
+    world.keyspace.begin_entry(GrowthLimits { max: None, ceiling: Some(1_000) });
+    assert_refused(&mut world, "XREADGROUP GROUP g c STREAMS k >", "OOM");
+    for options in ["COUNT 10", "COUNT 85 NOACK", ""] {
+        let command = format!("XREADGROUP GROUP g c {options} STREAMS k >").replace("  ", " ");
+        assert_eq!(error_of(&run(&mut world, &command)), "", "{command}");
+    }
+}
+
+#[test]
 fn consumers_are_refused_only_far_beyond_the_limit() {
     let mut world = prepared("<XADD_k_*_f_v_;_*100>XGROUP CREATE k g 0 ; XGROUP CREATE k h 0");
     world.keyspace.begin_entry(GrowthLimits { max: Some(1_000 - (128 << 20)), ceiling: None });

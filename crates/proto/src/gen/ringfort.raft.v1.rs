@@ -415,6 +415,9 @@ pub struct SnapshotHead {
     /// So many chunks are left out, since the receiver has them.
     #[prost(uint64, tag = "3")]
     pub resumed_chunks: u64,
+    /// The memory that the state takes; 0 from 0.4.0.
+    #[prost(uint64, tag = "4")]
+    pub memory_bytes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotOffer {

@@ -87,6 +87,9 @@ pub struct Run {
     /// The coordinator predicts replies from a follower, which should learn at once what is committed.
     #[prost(bool, tag = "10")]
     pub is_predicted: bool,
+    /// Run nothing if `Answer.has_no_reserve`. Since 0.5.0.
+    #[prost(bool, tag = "11")]
+    pub needs_reserve: bool,
 }
 /// A client's WATCH at the asked node.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -270,6 +273,9 @@ pub struct Answer {
     /// For Await, with PENDING: elements come, but too few for the sender's clients. Since 0.5.0.
     #[prost(bool, tag = "21")]
     pub is_short: bool,
+    /// With `is_full`: it also refuses the writes that Redis allows beyond `maxmemory`. Since 0.5.0.
+    #[prost(bool, tag = "22")]
+    pub has_no_reserve: bool,
 }
 /// What an entry has before its commands. In a checkpoint: the prepared batches and the outcomes, without home's effects.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -368,7 +374,7 @@ pub enum Status {
     Conflict = 4,
     /// A key is locked by a batch whose home does not answer.
     InDoubt = 5,
-    /// See `Run.needs_memory`.
+    /// See `Run.needs_memory` and `Run.needs_reserve`.
     Full = 6,
     /// The replies or the effects exceed their limit.
     TooLarge = 7,

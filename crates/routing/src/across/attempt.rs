@@ -292,7 +292,11 @@ impl<'r> Attempt<'r> {
         }
         let session = self.sessions.entry(shard).or_default();
         if self.coordinator.session(shard).is_none() {
-            let shortage = if answer.is_disk_full { Shortage::Disk } else { Shortage::Memory };
+            let shortage = match (answer.has_no_reserve, answer.is_disk_full) {
+                (true, _) => Shortage::Reserve,
+                (false, true) => Shortage::Disk,
+                (false, false) => Shortage::Memory,
+            };
             session.shortage = answer.is_full.then_some(shortage);
             session.level = answer.level.max(session.level);
         }
@@ -333,7 +337,7 @@ impl Attempt<'_> {
             ShardsState { effects_bytes: self.effects_bytes(), ..ShardsState::default() };
         for key in &reach.keys {
             let Some(session) = self.sessions.get(&self.router.owner(key.slot())) else { continue };
-            state.shortage = state.shortage.or(session.shortage);
+            state.shortage = state.shortage.max(session.shortage);
             state.keeps_no_replies |= session.keeps_no_replies;
             state.tokens_lost_ms = state.tokens_lost_ms.max(session.tokens_lost_ms);
         }

@@ -182,6 +182,9 @@ fn verdict_after(router: &Router, trouble: Trouble, place: &mut Place, is_alone:
         }
         Status::TooLarge if is_alone => Verdict::Refused(Reply::error(TOO_MANY_BYTES)),
         Status::Full if adds_data => Verdict::Refused(Shortage::Memory.reply()),
+        Status::Full if is_alone && member.needs_reserve => {
+            Verdict::Refused(Shortage::Reserve.reply())
+        }
         Status::DiskFull if adds_data => Verdict::Refused(Shortage::Disk.reply()),
         Status::Conflict
         | Status::TooLarge

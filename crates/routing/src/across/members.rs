@@ -142,8 +142,11 @@ impl<'r> Members<'r> {
             open.map(|shard| (shard, Order::default())).collect();
         self.attempt.order_locks(&reach, &mut orders);
         for Seat { member, shards, .. } in self.places.iter().map(|place| &place.seat) {
-            for shard in shards.iter().filter(|_| member.needs_memory) {
-                orders.entry(*shard).and_modify(|order| order.run.needs_memory = true);
+            for shard in shards.iter().filter(|_| member.needs_memory || member.needs_reserve) {
+                orders.entry(*shard).and_modify(|Order { run, .. }| {
+                    run.needs_memory |= member.needs_memory;
+                    run.needs_reserve |= member.needs_reserve;
+                });
             }
         }
         for (shard, order) in &mut orders {

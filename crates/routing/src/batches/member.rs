@@ -29,6 +29,8 @@ pub(crate) struct Member {
     pub(crate) writes: bool,
     /// It is refused at `maxmemory`.
     pub(crate) needs_memory: bool,
+    /// It is refused when a full machine has used up its reserve.
+    pub(crate) needs_reserve: bool,
     /// It has met another session, so its next batch locks in order, and waits.
     pub(crate) waits: bool,
     /// It waits for its outcome without a deadline, since what it has popped may have to be put back.
@@ -78,11 +80,13 @@ pub(crate) enum Verdict {
 impl Member {
     pub(crate) fn new(segment: Box<Segment>, watches: &[Watch]) -> Member {
         let (mut reach, mut writes, mut needs_memory) = (segment.request.reach(), false, false);
+        let mut needs_reserve = false;
         segment.request.each_command(&mut |args| {
             let Some(command) = keyspace::lookup(args) else { return };
             let flags = command.spec.flags;
             writes |= command.run.writes()
                 || (matches!(command.run, Run::Draft(_)) && !flags.has(Flags::READONLY));
+            needs_reserve |= flags.has(Flags::GROWS);
             // ONCE returns a kept reply however full the memory is.
             needs_memory |=
                 flags.has(Flags::DENYOOM) && inner_command(&command.spec, args).is_none();
@@ -106,6 +110,7 @@ impl Member {
             watches: watches.iter().map(watch).collect(),
             writes,
             needs_memory,
+            needs_reserve,
             waits: false,
             awaits_outcome: false,
             is_alone: false,

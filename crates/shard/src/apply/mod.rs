@@ -144,8 +144,13 @@ impl Machine for ShardMachine {
         self.receipts.begin_restoring();
         self.witness.missed_through(u64::MAX);
         let _replacing = self.psync.begin_replacing();
+        let had_data = self.keyspace.stored_bytes() > 0;
         self.keyspace.clear();
         self.stage.clear();
+        if had_data {
+            // This thread cannot use what others have allocated.
+            pacing::release_memory();
+        }
         self.across.change(|state| state.participant.clear());
         self.metrics.stats.units_loaded.store(0, Ordering::Relaxed);
         self.metrics.stats.units.store(units.size_hint().0 as u64, Ordering::Relaxed);

@@ -187,7 +187,7 @@ impl State {
 
 /// Returns free memory to the system. A page counts as free only when the thread that owns it has noticed, and large
 /// entries are applied on other threads than small ones.
-fn release_memory() {
+pub(super) fn release_memory() {
     base::release_memory();
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         runtime.spawn(async { base::release_memory() });

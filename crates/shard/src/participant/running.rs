@@ -155,10 +155,11 @@ impl Shard {
         let shortage = self.shortage();
         (answer.is_full, answer.is_disk_full) =
             (shortage.is_some(), shortage == Some(Shortage::Disk));
+        answer.has_no_reserve = shortage == Some(Shortage::Reserve);
         answer.keeps_no_replies =
             self.keyspace.kept_replies_bytes() as u64 >= self.settings.once_maxmemory_bytes();
         answer.tokens_lost_ms = self.keyspace.tokens_lost_ms();
-        if run.needs_memory && answer.is_full {
+        if (run.needs_memory && answer.is_full) || (run.needs_reserve && answer.has_no_reserve) {
             let is_known = self.group.level() >= level::INCARNATIONS;
             return Err(if answer.is_disk_full && is_known {
                 Status::DiskFull

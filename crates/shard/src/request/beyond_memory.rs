@@ -1,7 +1,6 @@
 //! What of a request a shard refuses while it lacks memory or disk.
 
 use keyspace::Shortage;
-use keyspace::command::Flags;
 
 use super::{Part, Request};
 
@@ -24,7 +23,7 @@ impl BeyondMemory {
             let mut allocates = false;
             record.each_command(&mut |_, args| {
                 allocates |= keyspace::lookup(args)
-                    .is_some_and(|command| command.spec.flags.has(Flags::DENYOOM));
+                    .is_some_and(|command| shortage.refuses(command.spec.flags));
             });
             *(if allocates { &mut allocating } else { &mut others }) += 1;
         }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use keyspace::{Keyspace, LiveIndex};
+use memory::Memory;
 use raft::Group;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -37,7 +38,7 @@ const SAVE_INTERVAL_MIN: Duration = Duration::from_secs(2);
 /// Runs for as long as the node lives. `work` is notified by the keyspace.
 pub(crate) async fn run(
     keyspace: Arc<Keyspace>,
-    group: Group,
+    (group, memory): (Group, Arc<Memory>),
     data_dir: PathBuf,
     work: Arc<Notify>,
 ) {
@@ -62,6 +63,10 @@ pub(crate) async fn run(
             // The runtime is ending.
             let Ok(turned) = tokio::task::spawn_blocking(turn).await else { return };
             (has_more, upkeep) = turned;
+            if has_more {
+                // The other replicas of the process build their indexes too, and all take more than they count.
+                memory.plan();
+            }
         }
     }
 }

@@ -99,8 +99,8 @@ impl Draft {
         // Malformed key arguments name no key.
         let _ = command.spec.key_indexes(args, &mut |index| keys.push(args[index]));
         let (flags, limits) = (command.spec.flags, entry.growth_limits());
-        let may_lack_room = flags.has(Flags::EXPANDS)
-            && (limits.max.is_some() || (limits.ceiling.is_some() && flags.has(Flags::DENYOOM)));
+        let may_lack_room =
+            flags.has(Flags::EXPANDS) && (limits.max.is_some() || limits.ceiling.is_some());
         let is_known = match certainty {
             Certainty::Effect => true,
             Certainty::Plain => !may_lack_room,

@@ -165,8 +165,7 @@ impl Draft {
                 self.base.last_seed()
             }
         };
-        self.overlay
-            .begin_draft(clock, Allowance::of_draft(room_bytes, self.base.result_bytes_max()));
+        self.overlay.begin_draft(clock, Allowance::of_draft(room_bytes, self.base.ceiling_bytes()));
         self.now_ms = clock.now_ms.max(self.overlay.last_now_ms());
         (self.effects, self.elements) = (Effects::after(after), 0);
         (self.has_flushed_scripts, self.changed.has_messages) = (false, false);

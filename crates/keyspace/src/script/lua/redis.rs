@@ -22,7 +22,6 @@ use crate::script::WRONG_COUNT;
 use crate::script::context::{EngineContext, RegisteredFunction, ScriptRun};
 use crate::script::flags::ScriptFlags;
 use crate::script::sha1::sha1_hex;
-use crate::shortage::Shortage;
 use crate::slot::slot_of;
 
 type Shared = Rc<RefCell<EngineContext>>;
@@ -173,16 +172,17 @@ fn run(
         return Err(READ_ONLY.into());
     }
     let call = Call { command, args, db: script.db };
-    let shortage = script.shortage.filter(|_| !script.wrote && spec.flags.has(Flags::DENYOOM));
+    let shortage = script.shortage.filter(|shortage| shortage.refuses(spec.flags));
     // With a key of another shard the script begins again, under the limits of the shards that it uses.
     if let Some(shortage) = shortage
+        && !script.wrote
         && !host.interrupts(&call)
     {
         return Err(shortage.text().into());
     }
     // Redis lets a script go on after its first write. That would use up the room that deletions need.
-    if script.shortage == Some(Shortage::Disk) && script.wrote && spec.flags.has(Flags::DENYOOM) {
-        draft.interrupt_for(Shortage::Disk);
+    if let Some(shortage) = shortage.filter(|shortage| script.wrote && shortage.is_strict()) {
+        draft.interrupt_for(shortage);
     }
     if writes && is_full {
         return Err(TOO_MUCH.into());
