@@ -106,6 +106,8 @@ pub struct Memory {
     /// When the accounts exceed this, the process is measured again.
     measure_at_bytes: AtomicUsize,
     table_bytes_max: AtomicUsize,
+    /// How many replicas are [being loaded](Memory::begin_loading).
+    loading: AtomicUsize,
     /// How many guards are [buffers](Held::into_buffer).
     buffers: AtomicUsize,
     clients: Pool,
@@ -160,6 +162,7 @@ impl Memory {
             waiting_bytes: AtomicUsize::new(0),
             measure_at_bytes: AtomicUsize::new(UNMEASURED_BYTES_MAX),
             table_bytes_max: AtomicUsize::new(usize::MAX),
+            loading: AtomicUsize::new(0),
             buffers: AtomicUsize::new(0),
             clients: Pool::new(plan.clients_bytes),
             work: Pool::new(plan.work_bytes),
@@ -181,6 +184,12 @@ impl Memory {
     pub fn add_tenant(&self, tenant: Weak<dyn Tenant>) {
         self.state.lock().tenants.push(tenant);
         self.measure();
+    }
+
+    /// Tells the tenants that a replica has yet to load its data, until the result is dropped. It becomes a tenant
+    /// only when its turn has come and its log is open.
+    pub fn begin_loading(&self) -> impl Sized + Send {
+        pool::Counted::on(&self.loading)
     }
 
     /// What an account holds.
@@ -212,6 +221,7 @@ impl Memory {
     /// Measures the process now, and tells its tenants.
     pub fn measure(&self) -> Plan {
         let state = &mut *self.state.lock();
+        let is_any_loading = self.loading.load(Ordering::SeqCst) > 0;
         state.tenants.retain(|tenant| tenant.strong_count() > 0);
         let tenants: Vec<Arc<dyn Tenant>> =
             state.tenants.iter().filter_map(Weak::upgrade).collect();
@@ -238,8 +248,11 @@ impl Memory {
         self.clients.set_size(plan.clients_bytes);
         self.work.set_size(plan.work_bytes);
         self.table_bytes_max.store(plan.table_bytes(), Ordering::Relaxed);
+        let backlog = Some(Backlog { growth_bytes: 0, is_moving: true, is_loading: true });
+        let loading = is_any_loading.then_some(Demand { backlog, ..Demand::default() });
         for (index, tenant) in tenants.iter().enumerate() {
-            tenant.follow(&plan, &mut demands[..index].iter().chain(&demands[index + 1..]));
+            let others = demands[..index].iter().chain(&demands[index + 1..]);
+            tenant.follow(&plan, &mut others.chain(&loading));
         }
         if plan.is_short {
             self.note_pressure();

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use keyspace::{IndexLimit, Keyspace};
-use memory::{Backlog, Demand, Plan, Tenant};
+use memory::{Demand, Plan, Tenant};
 use parking_lot::Mutex;
 use raft::Group;
 use settings::Settings;
@@ -39,8 +39,7 @@ impl Tenant for ReplicaMemory {
     fn demand(&self) -> Demand {
         let (bytes, bytes_max) = (self.keyspace.memory_bytes(), self.data_bytes_max());
         let Some(group) = self.group.get() else {
-            let loading = Backlog { growth_bytes: 0, is_moving: true, is_loading: true };
-            return Demand { bytes, bytes_max, shrunk_bytes: 0, backlog: Some(loading) };
+            return Demand { bytes, bytes_max, ..Demand::default() };
         };
         let mut catch_up = self.catch_up.lock();
         catch_up.note(Sample::of(group));

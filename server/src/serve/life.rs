@@ -137,6 +137,8 @@ impl Life {
         bound: Bound,
         starting: &Starting,
     ) -> Result<(Arc<Node>, Groups), ServeError> {
+        let memory = self.host.memory.clone();
+        let _loads = memory.begin_loading();
         let _turn = self.host.loading.clone().acquire_owned().await;
         let (opening, host) = (config.clone(), self.host.clone());
         let opened = spawn_blocking(move || data_folder::open(&opening, bound, &host));
