@@ -165,6 +165,17 @@ impl ShardClient {
     /// Runs a command on a shard. `None`: nothing was executed, since the shard does not own all of
     /// the slots.
     async fn execute_on(&self, shard: u32, args: Args<'_>) -> Option<Value> {
+        self.room.begin_part();
+        let (answer, bytes) = self.fetch(shard, args).await;
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        match self.room.end_part(bytes).await {
+            Ok(()) => answer,
+            Err(NoRoom) => Some(Value::Error(NoRoom::TEXT.into())),
+        }
+    }
+
+    /// The same with the size of the answer.
+    async fn fetch(&self, shard: u32, args: Args<'_>) -> (Option<Value>, usize) {
         let mut segment = Box::<Segment>::default();
         segment.gives_way = self.gives_way;
         let request = &mut segment.request;
@@ -181,7 +192,7 @@ impl ShardClient {
                 .for_part(segment.response.wanted_bytes.max(segment.request.room + 1))
                 .await
             else {
-                return Some(Value::Error(NoRoom::TEXT.into()));
+                return (Some(Value::Error(NoRoom::TEXT.into())), 0);
             };
             (segment.request.room, segment.response.outcome) = (room, Outcome::Pending);
             let mut deadline = Instant::now() + self.router.forward_timeout();
@@ -193,14 +204,14 @@ impl ShardClient {
             self.router.metrics.log_commands(std::mem::take(&mut response.logged), "", b"");
         }
         match response.outcome {
-            Outcome::Moved => return None,
+            Outcome::Moved => return (None, 0),
             Outcome::Unknown(cause) => *self.unknown.lock() = Some(cause),
             _ => {}
         }
         let broken = || Value::Error("ERR another node sent a malformed reply".into());
         let bytes = response.out.len();
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        Some(self.room.work(bytes, || response.into_replies().next()).await.unwrap_or_else(broken))
+        let answer = self.room.work(bytes, || response.into_replies().next()).await;
+        (Some(answer.unwrap_or_else(broken)), bytes)
     }
 
     /// Runs a command on the owners of `slots`, which ascend, until every slot was answered for

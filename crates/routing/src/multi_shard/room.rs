@@ -1,6 +1,7 @@
 //! The memory for the parts of a command that asks several shards, until its reply is encoded (decision 0051).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use memory::{Account, Held, Lane, Memory, NoRoom};
 use resp::Reply;
@@ -11,7 +12,8 @@ use crate::execute::room::with_growth;
 /// The room for each part, if memory is ample. A shard has to compute a larger part twice.
 const FIRST_BYTES: usize = 1 << 20;
 
-/// A part is held as it has arrived, decoded, and in the chunks for its client.
+/// A part is held as it has arrived, decoded, and in the chunks for its client. The last copy is reserved when all
+/// parts are there: until then, this process may need that memory to compute one of them.
 const COPIES: usize = 3;
 
 /// A request is held encoded, in its segment, and as a message or decoded. Only the last copy comes and goes.
@@ -36,6 +38,9 @@ pub(super) struct SharedRoom {
     shards: usize,
     /// With the room for each part.
     reserved: Mutex<(Held, usize)>,
+    /// How many parts are on their way, and the size of those that have arrived since none was.
+    awaited: AtomicUsize,
+    arrived_bytes: AtomicUsize,
 }
 
 impl SharedRoom {
@@ -44,7 +49,35 @@ impl SharedRoom {
             Some(held) => (held, FIRST_BYTES),
             None => (memory.nothing(Account::Replies), memory.free_room_bytes()),
         };
-        SharedRoom { memory: memory.clone(), shards: shards.max(1), reserved: Mutex::new(reserved) }
+        let (memory, reserved) = (memory.clone(), Mutex::new(reserved));
+        let (awaited, arrived_bytes) = Default::default();
+        SharedRoom { memory, shards: shards.max(1), reserved, awaited, arrived_bytes }
+    }
+
+    /// Counts a part as on its way until [`SharedRoom::end_part`].
+    pub(super) fn begin_part(&self) {
+        self.awaited.fetch_add(1, Relaxed);
+    }
+
+    /// Counts a part that has arrived, with so many bytes. The last one waits for the memory to join them.
+    pub(super) async fn end_part(&self, bytes: usize) -> Result<(), NoRoom> {
+        let all_bytes = self.arrived_bytes.fetch_add(bytes, Relaxed) + bytes;
+        let is_last = self.awaited.fetch_sub(1, Relaxed) == 1;
+        if is_last {
+            self.arrived_bytes.store(0, Relaxed);
+        }
+        if all_bytes <= QUICK_BYTES_MAX {
+            return Ok(());
+        }
+        let (held, _) = &mut *self.reserved.lock().await;
+        held.set_resident(all_bytes);
+        if is_last {
+            let grown = held.grow(all_bytes.saturating_mul(COPIES)).await;
+            // They may be dropped at any time now.
+            held.set_resident(0);
+            return grown;
+        }
+        Ok(())
     }
 
     /// Waits until each part has room for at least so much, and returns that room.
@@ -53,7 +86,7 @@ impl SharedRoom {
         if wanted_bytes > *room {
             let most = (self.memory.obtainable_bytes() / COPIES / self.shards).max(wanted_bytes);
             let bytes = with_growth(wanted_bytes).min(most);
-            held.grow(bytes.saturating_mul(COPIES * self.shards)).await?;
+            held.grow(bytes.saturating_mul((COPIES - 1) * self.shards)).await?;
             *room = bytes;
         }
         Ok(*room)
@@ -84,5 +117,30 @@ impl SharedRoom {
 
     pub(super) fn into_gathered(self, reply: Reply<'static>, bytes: usize) -> Gathered {
         Gathered { reply, bytes, held: Some(self.reserved.into_inner().0) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    const MB: usize = 1 << 20;
+
+    #[tokio::test]
+    async fn the_room_for_the_parts_leaves_memory_to_compute_one_of_them() {
+        let memory = Arc::new(Memory::default());
+        memory.set_limit(380 * MB);
+        let room = SharedRoom::new(&memory, 3);
+        (0..3).for_each(|_| room.begin_part());
+        assert!(room.for_part(28 * MB).await.is_ok_and(|bytes| bytes >= 28 * MB));
+        assert!(
+            memory.reserve(Account::Work, 120 * MB).now_or_never().is_some_and(|it| it.is_ok())
+        );
+        for _ in 0..3 {
+            assert!(room.end_part(28 * MB).await.is_ok());
+        }
+        assert_eq!(memory.held_bytes(Account::Replies), 3 * COPIES * 28 * MB);
     }
 }
