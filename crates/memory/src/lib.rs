@@ -248,7 +248,7 @@ impl Memory {
         self.clients.set_size(plan.clients_bytes);
         self.work.set_size(plan.work_bytes);
         self.table_bytes_max.store(plan.table_bytes(), Ordering::Relaxed);
-        let backlog = Some(Backlog { growth_bytes: 0, is_moving: true, is_loading: true });
+        let backlog = Some(Backlog { position_ms: None, is_moving: true });
         let loading = is_any_loading.then_some(Demand { backlog, ..Demand::default() });
         for (index, tenant) in tenants.iter().enumerate() {
             let others = demands[..index].iter().chain(&demands[index + 1..]);

@@ -49,12 +49,11 @@ pub struct Demand {
 /// A replica that has yet to catch up. Its data may be far more than its shard has by now.
 #[derive(Clone, Copy, Debug)]
 pub struct Backlog {
-    /// By how much it has grown since it fell behind, with what it is receiving.
-    pub growth_bytes: i64,
+    /// The time of its last entry, in Unix milliseconds. Replicas with a later one wait for it. `None`: all do, since
+    /// it is loading or dropping data.
+    pub position_ms: Option<u64>,
     /// Whether it has got anywhere lately.
     pub is_moving: bool,
-    /// It is loading its own checkpoint and log, so nobody knows yet how much memory is free.
-    pub is_loading: bool,
 }
 
 /// The memory that a process should have for replicas with these values of `maxmemory`. Checkpoints and fragmentation
@@ -73,7 +72,7 @@ pub struct Plan {
     pub spare_bytes: usize,
     /// What is resident, but neither the data with their usual overhead nor charged. Most of it leaves within seconds,
     /// such as the old values of a checkpoint, or entries that are not applied yet.
-    pub(crate) transient_bytes: usize,
+    pub transient_bytes: usize,
     /// Less than the margin is free.
     pub is_short: bool,
     /// By how much the data of each replica may grow, if all do; 0: the process is full.
@@ -157,6 +156,11 @@ impl Plan {
     /// What each replica of a full process has for the writes that Redis allows beyond `maxmemory`.
     pub fn reserve_bytes(&self) -> usize {
         (self.usage.limit_bytes / RESERVE_ONE_IN / self.replicas).min(RESERVE_BYTES_MAX)
+    }
+
+    /// By how much the replicas together may exceed the sizes that their shards have had at one time.
+    pub fn slack_bytes(&self) -> usize {
+        self.usage.limit_bytes / REPLAY_ONE_IN
     }
 
     /// Whether commands that add data have to be refused.

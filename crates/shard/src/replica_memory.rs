@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use raft::Group;
 use settings::Settings;
 
-use crate::catch_up::{CatchUp, Sample};
+use crate::catch_up::{Allowance, CatchUp, Sample};
 use crate::witness::Witness;
 
 /// An index that exists fails when it takes the data beyond `maxmemory` by this share and this much. Indexes grow
@@ -42,8 +42,8 @@ impl Tenant for ReplicaMemory {
             return Demand { bytes, bytes_max, ..Demand::default() };
         };
         let mut catch_up = self.catch_up.lock();
-        catch_up.note(Sample::of(group));
-        let backlog = catch_up.backlog(|| group.expected_machine_bytes());
+        catch_up.note(Sample::of(group, self.keyspace.last_now_ms()));
+        let backlog = catch_up.backlog();
         Demand { bytes, bytes_max, shrunk_bytes: group.shrunk_bytes() as usize, backlog }
     }
 
@@ -58,8 +58,10 @@ impl Tenant for ReplicaMemory {
         let Some(group) = self.group.get() else { return };
         group.report_memory(plan.reported_bytes());
         let backlogs = others.filter_map(|other| other.backlog);
-        group.limit_intake(self.catch_up.lock().bytes_max(backlogs, plan.growth_bytes));
-        if group.shrunk_bytes() as usize > plan.shrunk_bytes_max && !group.disk_room().is_full {
+        let orders = self.catch_up.lock().follow(backlogs, Allowance::of(plan));
+        group.limit_intake(orders.bytes_max);
+        let is_in_the_way = group.shrunk_bytes() as usize > plan.shrunk_bytes_max;
+        if orders.needs_checkpoint || (is_in_the_way && !group.disk_room().is_full) {
             group.hurry_checkpoint();
         }
     }

@@ -58,20 +58,19 @@ impl Group {
         self.inner.intake.growth.hurry();
     }
 
-    /// Whether a snapshot is being received or installed, or is held back.
-    pub fn receives_snapshot(&self) -> bool {
-        !self.inner.intake.snapshots.lock().is_empty()
+    /// The memory for the snapshot that is being received or installed, or is held back.
+    pub fn arriving_snapshot_bytes(&self) -> Option<u64> {
+        self.inner.intake.snapshots.lock().last().copied()
     }
 
     /// About the size of the machine with that snapshot, or else with all entries of its log.
-    pub fn expected_machine_bytes(&self) -> u64 {
-        let intake = &self.inner.intake;
-        let of_snapshot = intake.snapshots.lock().last().copied();
-        of_snapshot
-            .unwrap_or_else(|| self.machine_bytes() + intake.log.bytes_from(self.applied() + 1))
+    fn expected_machine_bytes(&self) -> u64 {
+        let with_log =
+            || self.machine_bytes() + self.inner.intake.log.bytes_from(self.applied() + 1);
+        self.arriving_snapshot_bytes().unwrap_or_else(with_log)
     }
 
-    /// Takes in no entries and no snapshot while [`Group::expected_machine_bytes`] exceeds this.
+    /// Takes in no entries and no snapshot while the machine would be larger than this with those that it has.
     pub fn limit_intake(&self, bytes_max: Option<u64>) {
         self.inner.intake.bytes_max.store(bytes_max.unwrap_or(u64::MAX), Ordering::Relaxed);
     }

@@ -91,7 +91,7 @@ fn mix(names: &str) -> Result<Vec<&'static Case>, String> {
 fn case(name: &str) -> Result<&'static Case, String> {
     CASES.iter().find(|case| case.name == name).ok_or_else(|| {
         let known: String =
-            CASES.iter().map(|it| format!("\n  {:18}{}", it.name, it.about)).collect();
+            CASES.iter().map(|it| format!("\n  {:20}{}", it.name, it.about)).collect();
         format!("{name} is no case. Choose from:{known}")
     })
 }

@@ -27,14 +27,16 @@ fn fill(client: &mut Client, list: &str) {
     }
 }
 
-/// Fills shard 0, calls `meanwhile`, and replaces those data by as many in shard 1.
-fn shift(testbed: &mut Testbed, meanwhile: impl FnOnce(&mut Testbed)) {
-    let (old, new) = (testbed.key_in(0), testbed.key_in(1));
-    fill(&mut testbed.machines.client(0), &old);
-    meanwhile(testbed);
+/// Fills shard 0.
+fn grow(testbed: &Testbed) {
+    fill(&mut testbed.machines.client(0), &testbed.key_in(0));
+}
+
+/// Replaces those data by as many in shard 1.
+fn shift(testbed: &Testbed) {
     let mut client = testbed.machines.client(0);
-    assert_eq!(client.call(&["DEL", &old]).integer(), 1);
-    fill(&mut client, &new);
+    assert_eq!(client.call(&["DEL", &testbed.key_in(0)]).integer(), 1);
+    fill(&mut client, &testbed.key_in(1));
 }
 
 fn expect_start_within_limit(testbed: &mut Testbed, host: usize) {
@@ -52,7 +54,8 @@ fn expect_start_within_limit(testbed: &mut Testbed, host: usize) {
 #[ignore = "cargo xtask test: root"]
 fn a_restart_does_not_load_the_deleted_data() {
     let mut testbed = start(1, "");
-    shift(&mut testbed, |_| {});
+    grow(&testbed);
+    shift(&testbed);
     testbed.machines.kill(0);
     expect_start_within_limit(&mut testbed, 0);
 }
@@ -63,10 +66,20 @@ fn a_machine_that_returns_drops_the_old_data_first() {
     // The new data come as a log, and then as a snapshot.
     for options in ["", "--set checkpoint-entries=100"] {
         let mut testbed = start(3, options);
-        shift(&mut testbed, |testbed| {
-            testbed.wait_until_ready();
-            testbed.machines.kill(2);
-        });
+        grow(&testbed);
+        testbed.machines.kill(2);
+        shift(&testbed);
         expect_start_within_limit(&mut testbed, 2);
     }
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn a_machine_that_has_missed_both_replays_them_in_turn() {
+    // The leaders keep their logs.
+    let mut testbed = start(3, "--set checkpoint-log-bytes=1gb");
+    testbed.machines.kill(2);
+    grow(&testbed);
+    shift(&testbed);
+    expect_start_within_limit(&mut testbed, 2);
 }
