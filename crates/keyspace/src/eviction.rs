@@ -140,13 +140,13 @@ fn below(bound: usize, random: &mut u64) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::{Call, Clock, NoObserver, lookup};
 
-    const START_MS: u64 = 1_700_000_000_000;
+    pub(crate) const START_MS: u64 = 1_700_000_000_000;
 
-    fn run(keyspace: &Keyspace, now_ms: u64, words: &str) {
+    pub(crate) fn run(keyspace: &Keyspace, now_ms: u64, words: &str) {
         let args: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();
         let calls = [Call { command: lookup(&args).unwrap(), args: &args, db: 0 }];
         keyspace.write(&calls, Clock { now_ms, seed: 1 }, &mut NoObserver, &mut |_| {});

@@ -84,6 +84,9 @@ pub(super) struct Built {
     pub(super) progress: u64,
     /// If it did not fit: the size that it had reached, and that of the keys then.
     failure: Option<(usize, usize)>,
+    /// The index that did not fit, until the background task frees it. That takes seconds, for which writes and searches
+    /// would wait if a step did it.
+    failed: Option<Box<Built>>,
     /// Until a new index or another attempt is whole: the size of the keys when it began.
     began_beside: Option<usize>,
 }
@@ -111,6 +114,7 @@ impl Built {
             doubtful: Vec::new(),
             progress: 0,
             failure: None,
+            failed: None,
             began_beside: None,
         }
     }
@@ -214,14 +218,18 @@ impl LiveIndex {
 
     /// Makes one step, unless queries run. Returns whether another one should follow at once.
     pub fn catch_up(&self, keyspace: &Keyspace) -> bool {
-        let mut built = self.built.lock();
-        if !self.needs_step(keyspace, &built) {
+        let mut locked = self.built.lock();
+        if !self.needs_step(keyspace, &locked) && locked.failed.is_none() {
             return false;
         }
-        let Some(built) = unpinned(&mut built, PINNED_WAIT) else { return false };
+        let Some(built) = unpinned(&mut locked, PINNED_WAIT) else { return false };
         let before = built.progress;
         self.step(keyspace, built, STEP_WEIGHT);
-        !built.is_whole() && built.progress != before
+        let (has_more, failed) =
+            (!built.is_whole() && built.progress != before, built.failed.take());
+        drop(locked);
+        drop(failed);
+        has_more
     }
 
     /// Whether it has all keys, but for those that were just written.
@@ -350,10 +358,9 @@ impl LiveIndex {
             let failure = Some((self.bytes(), keyspace.stored_bytes()));
             let empty = Built::new(Index::too_large(self.definition.clone()), true);
             let failed = std::mem::replace(built, Built { failure, ..empty });
+            built.failed = Some(Box::new(failed));
             self.publish(built);
             keyspace.indexes.count_bytes();
-            // That takes seconds, in which writes would be refused for its size.
-            drop(failed);
         }
     }
 
@@ -451,9 +458,9 @@ fn unpinned(built: &mut Arc<Built>, wait_max: Duration) -> Option<&mut Built> {
     Arc::get_mut(built)
 }
 
-/// Whether an index has failed, and much has changed since.
+/// Whether an index has failed and is freed, and much has changed since.
 fn may_fit_now(keyspace: &Keyspace, built: &Built) -> bool {
-    built.failure.is_some_and(|(had_bytes, stored_bytes)| {
+    built.failure.filter(|_| built.failed.is_none()).is_some_and(|(had_bytes, stored_bytes)| {
         let room = keyspace.indexes.limit().new_bytes.saturating_sub(keyspace.data_bytes());
         room > had_bytes + had_bytes / CHANGE_ONE_IN + STEP_WEIGHT
             || keyspace.stored_bytes() < stored_bytes - stored_bytes / CHANGE_ONE_IN
@@ -538,5 +545,52 @@ pub(super) struct Apart(pub(super) BTreeMap<Box<[u8]>, Stored>);
 impl Store for Apart {
     fn get(&self, key: &[u8]) -> search::Result<Box<dyn Record + '_>> {
         Ok(Box::new(self.0.get(key).ok_or(Error::Interrupted)?.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::IndexLimit;
+    use crate::eviction::tests::{START_MS, run};
+
+    const ROOM_BYTES: usize = 4 << 20;
+
+    /// Hashes of unique words, with a new index that would take many times its room.
+    fn with_little_room() -> (Keyspace, Arc<LiveIndex>) {
+        let keyspace = Keyspace::new(1);
+        keyspace.keep_indexes(|| {});
+        for key in 0..2_000 {
+            let words: Vec<String> = (0..200).map(|word| format!("w{key}x{word}")).collect();
+            run(&keyspace, START_MS, &format!("hset d:{key} t {}", words.join(",")));
+        }
+        let bytes = keyspace.data_bytes() + ROOM_BYTES;
+        let limit = IndexLimit { data_bytes: bytes, new_bytes: bytes, ..IndexLimit::default() };
+        keyspace.set_index_limit(limit);
+        run(&keyspace, START_MS, "ringfort.index put i PREFIX 1 d: SCHEMA t TEXT");
+        let index = keyspace.live_indexes().remove(0);
+        (keyspace, index)
+    }
+
+    #[test]
+    fn an_index_exceeds_its_room_by_one_small_step_and_is_not_tried_again_in_vain() {
+        let (keyspace, index) = with_little_room();
+        while index.catch_up(&keyspace) {}
+        let (had_bytes, _) = index.pin().failure.expect("it does not fit");
+        assert!(had_bytes < ROOM_BYTES + QUICK_WEIGHT * BYTES_PER_WEIGHT_MAX, "{had_bytes}");
+        run(&keyspace, START_MS, "del d:0");
+        assert!(!index.catch_up(&keyspace) && index.statistics().is_too_large());
+    }
+
+    #[test]
+    fn only_the_background_task_frees_an_index_that_has_failed() {
+        let (keyspace, index) = with_little_room();
+        while !index.statistics().is_too_large() {
+            index.current(&keyspace, true);
+        }
+        let users = || Arc::strong_count(index.definition());
+        let with_failed = users();
+        index.catch_up(&keyspace);
+        assert!(users() < with_failed);
     }
 }
