@@ -84,8 +84,8 @@ pub(super) struct Built {
     pub(super) progress: u64,
     /// If it did not fit: the size that it had reached, and that of the keys then.
     failure: Option<(usize, usize)>,
-    /// The index that did not fit, until the background task frees it. That takes seconds, for which writes and searches
-    /// would wait if a step did it.
+    /// The index that did not fit, until the background task frees it. That takes seconds, for which writes and
+    /// searches would wait if a step did it.
     failed: Option<Box<Built>>,
     /// Until a new index or another attempt is whole: the size of the keys when it began.
     began_beside: Option<usize>,
