@@ -116,7 +116,16 @@ pub fn scan(
 
 /// Runs a read whose last argument is its only key at that key's shard.
 pub async fn read_key(router: &Arc<Router>, db: u8, args: Args<'_>) -> Reply<'static> {
-    ShardClient::new(router, db, None).read_key(args).await
+    let client = ShardClient::new(router, db, None);
+    let key = args.last().copied().unwrap_or_default();
+    client.execute_for_key(key, client.request(db, args)).await
+}
+
+/// One shard's part of a command, ready to be sent.
+struct PartRequest {
+    segment: Box<Segment>,
+    /// Whether the logs of slow commands and the like show it.
+    is_logged: bool,
 }
 
 /// Runs parts of one command on shards.
@@ -142,11 +151,15 @@ impl ShardClient {
         ShardClient { router: router.clone(), db, script_user, unknown, room, bytes, gives_way }
     }
 
-    /// See [`read_key`].
-    async fn read_key(&self, args: Args<'_>) -> Reply<'static> {
-        let slot = args.last().map(|key| slot_of(key));
-        let answer = self.execute_on_owners(slot, |_, _| args.to_vec()).await.pop();
-        answer.map_or(Reply::Null, |(_, answer)| reply(answer))
+    /// Sends a request to the shard that owns a key, and follows the key if it moves.
+    async fn execute_for_key(&self, key: &[u8], mut request: PartRequest) -> Reply<'static> {
+        loop {
+            let owner = self.router.shard.owner(&self.router.topology(), slot_of(key));
+            match self.send(owner, request).await {
+                Ok(answer) => return reply(answer),
+                Err(returned) => request = returned,
+            }
+        }
     }
 
     fn into_gathered(self, reply: Reply<'static>) -> Gathered {
@@ -165,53 +178,67 @@ impl ShardClient {
     /// Runs a command on a shard. `None`: nothing was executed, since the shard does not own all of
     /// the slots.
     async fn execute_on(&self, shard: u32, args: Args<'_>) -> Option<Value> {
-        self.room.begin_part();
-        let (answer, bytes) = self.fetch(shard, args).await;
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        match self.room.end_part(bytes).await {
-            Ok(()) => answer,
-            Err(NoRoom) => Some(Value::Error(NoRoom::TEXT.into())),
-        }
+        self.send(shard, self.request(self.db, args)).await.ok()
     }
 
-    /// The same with the size of the answer.
-    async fn fetch(&self, shard: u32, args: Args<'_>) -> (Option<Value>, usize) {
+    /// Copies a command into a request.
+    fn request(&self, db: u8, args: Args<'_>) -> PartRequest {
         let mut segment = Box::<Segment>::default();
         segment.gives_way = self.gives_way;
         let request = &mut segment.request;
         request.protocol = Protocol::Resp3;
         let command = keyspace::lookup(args).expect("dispatch or this module chose the command");
         match command.run {
-            Run::Read(_) => request.read(self.db, args, false),
-            Run::Draft(_) => request.script(self.db, args, false, RunAs(self.script_user.clone())),
-            _ => request.write(self.db, args, false),
+            Run::Read(_) => request.read(db, args, false),
+            Run::Draft(_) => request.script(db, args, false, RunAs(self.script_user.clone())),
+            _ => request.write(db, args, false),
         }
+        // A search is logged as a whole.
+        PartRequest { segment, is_logged: command.spec.group != Group::Search }
+    }
+
+    /// Returns the shard's answer, or the request if the shard does not own all of its slots.
+    async fn send(&self, shard: u32, request: PartRequest) -> Result<Value, PartRequest> {
+        self.room.begin_part();
+        let (answer, bytes) = self.fetch(shard, request).await;
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        match self.room.end_part(bytes).await {
+            Ok(()) => answer,
+            Err(NoRoom) => Ok(Value::Error(NoRoom::TEXT.into())),
+        }
+    }
+
+    /// The same with the size of the answer.
+    async fn fetch(&self, shard: u32, request: PartRequest) -> (Result<Value, PartRequest>, usize) {
+        let PartRequest { mut segment, is_logged } = request;
         while matches!(segment.response.outcome, Outcome::Pending | Outcome::Partial(_)) {
             let Ok(room) = self
                 .room
                 .for_part(segment.response.wanted_bytes.max(segment.request.room + 1))
                 .await
             else {
-                return (Some(Value::Error(NoRoom::TEXT.into())), 0);
+                return (Ok(Value::Error(NoRoom::TEXT.into())), 0);
             };
             (segment.request.room, segment.response.outcome) = (room, Outcome::Pending);
             let mut deadline = Instant::now() + self.router.forward_timeout();
             segment = self.router.route(&TaskReplySink, shard, segment, &mut deadline).await;
         }
-        let mut response = segment.response;
-        // A search is logged as a whole.
-        if command.spec.group != Group::Search {
+        let mut response = std::mem::take(&mut segment.response);
+        if is_logged {
             self.router.metrics.log_commands(std::mem::take(&mut response.logged), "", b"");
         }
         match response.outcome {
-            Outcome::Moved => return (None, 0),
+            Outcome::Moved => {
+                segment.request.room = 0;
+                return (Err(PartRequest { segment, is_logged }), 0);
+            }
             Outcome::Unknown(cause) => *self.unknown.lock() = Some(cause),
             _ => {}
         }
         let broken = || Value::Error("ERR another node sent a malformed reply".into());
         let bytes = response.out.len();
         let answer = self.room.work(bytes, || response.into_replies().next()).await;
-        (Some(answer.unwrap_or_else(broken)), bytes)
+        (Ok(answer.unwrap_or_else(broken)), bytes)
     }
 
     /// Runs a command on the owners of `slots`, which ascend, until every slot was answered for

@@ -16,8 +16,9 @@ const FIRST_BYTES: usize = 1 << 20;
 /// parts are there: until then, this process may need that memory to compute one of them.
 const COPIES: usize = 3;
 
-/// A request is held encoded, in its segment, and as a message or decoded. Only the last copy comes and goes.
-const REQUEST_COPIES: usize = 3;
+/// A request is held in its segment, and in one copy that comes and goes: encoded, as a message, or decoded. While it
+/// is made, so are its rows.
+const REQUEST_COPIES: usize = 2;
 
 /// Parts of this size take a millisecond to decode or to join.
 pub(super) const QUICK_BYTES_MAX: usize = 128 << 10;
@@ -92,15 +93,19 @@ impl SharedRoom {
         Ok(*room)
     }
 
-    /// Waits for the memory to send the joined parts on. They have so many bytes, and the parts are dropped.
-    pub(super) async fn for_request(&self, bytes: usize) -> Result<(), NoRoom> {
+    /// Waits for the memory to send the joined parts on, and then lets `make` turn them into a request. They have so
+    /// many bytes, and the parts are dropped.
+    pub(super) async fn for_request<T>(
+        &self,
+        bytes: usize,
+        make: impl FnOnce() -> T,
+    ) -> Result<T, NoRoom> {
         let (held, _) = &mut *self.reserved.lock().await;
         held.set_resident(bytes);
-        let needed = bytes.saturating_mul(REQUEST_COPIES);
-        held.grow(needed).await?;
-        held.resize(needed);
-        held.set_resident(needed - bytes);
-        Ok(())
+        held.grow(bytes.saturating_mul(REQUEST_COPIES + 1)).await?;
+        let request = make();
+        held.resize(bytes * REQUEST_COPIES);
+        Ok(request)
     }
 
     /// Runs work on parts of so many bytes, on another thread unless they are few.

@@ -20,7 +20,7 @@ use shard::{Flaw, RunAs, ScriptUser, Segment, copying};
 use tokio::time::{Instant, sleep};
 
 use super::room::QUICK_BYTES_MAX;
-use super::{Gathered, ShardClient, encode_slots_argument, reply};
+use super::{Gathered, PartRequest, ShardClient, encode_slots_argument, reply};
 use crate::execute::GIVE_WAY_AFTER;
 use crate::router::Router;
 
@@ -162,10 +162,11 @@ impl Searching {
                 Ok(Ok(Joined::Reply(reply))) => return Ok(reply),
                 Ok(Ok(Joined::Cursor(mut later))) => {
                     let bytes = copying(self.bytes, || later.request.rows_bytes()).max(self.bytes);
-                    self.client.room.for_request(bytes).await.map_err(|_| Error::TooLarge)?;
                     // Clients keep it in a signed integer, or in a double.
                     later.request.id = random_u64() >> 11 | 1;
-                    self.ask_cursors(&mut later.request).await?;
+                    let make = || self.encode_for_cursors(&mut later.request);
+                    let request = self.client.room.for_request(bytes, make).await;
+                    self.ask_cursors(request.map_err(|_| Error::TooLarge)?).await?;
                     return Ok(later.reply(self.searcher.protocol));
                 }
                 Ok(Ok(Joined::Again(next))) => (round, interruptions) = (next, interruptions + 1),
@@ -285,19 +286,26 @@ impl Searching {
 
     async fn read_cursor(&mut self, args: Args<'_>) -> search::Result<Reply<'static>> {
         let mut request = CursorRequest::parse(args)?;
-        let page = self.ask_cursors(&mut request).await?;
+        let page = self.ask_cursors(self.encode_for_cursors(&mut request)).await?;
         self.bytes = page.len();
         copying(page.len(), || request.reply(&page, self.searcher.protocol))
     }
 
-    async fn ask_cursors(&self, request: &mut CursorRequest) -> search::Result<Vec<u8>> {
+    /// Frees each copy of a new cursor's rows as soon as the next one exists.
+    fn encode_for_cursors(&self, request: &mut CursorRequest) -> PartRequest {
         request.token = random_u64();
         request.user = self.searcher.user.as_ref().map(|it| it.user.name[..].into());
         let encoded = copying(self.bytes, || request.encode());
         copying(self.bytes, || request.drop_rows());
-        let ShardClient { router, gives_way, .. } = &self.client;
-        let client = ShardClient { gives_way: *gives_way, ..ShardClient::new(router, 0, None) };
-        match client.read_key(&[b"ringfort.cursor", &encoded, CURSORS_KEY]).await {
+        let request = self.client.request(0, &[b"ringfort.cursor", &encoded, CURSORS_KEY]);
+        copying(self.bytes, || drop(encoded));
+        request
+    }
+
+    async fn ask_cursors(&self, request: PartRequest) -> search::Result<Vec<u8>> {
+        // The page has a room of its own.
+        let client = ShardClient::new(&self.client.router, 0, None);
+        match client.execute_for_key(CURSORS_KEY, request).await {
             Reply::Bulk(page) => Ok(page.into_owned()),
             Reply::Error(text) => Err(Error::of_text(&text)),
             _ => Err(Error::Interrupted),
