@@ -101,6 +101,8 @@ pub struct Memory {
     reserved: [AtomicUsize; Account::ALL.len()],
     /// The part of those that is known to be resident, and so is counted twice.
     resident_bytes: AtomicUsize,
+    /// The part of the reservations that is [about to be allocated](Held::imminent).
+    imminent_bytes: AtomicUsize,
     /// The part of the accounts whose holders wait for more.
     waiting_bytes: AtomicUsize,
     /// When the accounts exceed this, the process is measured again.
@@ -159,6 +161,7 @@ impl Memory {
             accounts: Default::default(),
             reserved: Default::default(),
             resident_bytes: AtomicUsize::new(0),
+            imminent_bytes: AtomicUsize::new(0),
             waiting_bytes: AtomicUsize::new(0),
             measure_at_bytes: AtomicUsize::new(UNMEASURED_BYTES_MAX),
             table_bytes_max: AtomicUsize::new(usize::MAX),
@@ -243,6 +246,14 @@ impl Memory {
             }
         };
         let plan = Plan::of(usage, &demands, charged, &mut state.short_at_bytes);
+        tracing::trace!(
+            target: "ringfort_memory",
+            resident = usage.own_bytes,
+            spare = plan.spare_bytes,
+            accounts = ?self.accounts,
+            unallocated = self.unallocated_bytes(),
+            "measured the memory of the process"
+        );
         state.plan = plan;
         self.measure_at_bytes.store(held + UNMEASURED_BYTES_MAX, Ordering::Relaxed);
         self.clients.set_size(plan.clients_bytes);

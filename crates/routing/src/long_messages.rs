@@ -162,19 +162,30 @@ pub(crate) fn response(
 
 /// The requests of one stream that have partly arrived, by id.
 #[derive(Default)]
-pub(crate) struct ArrivingRequests(HashMap<u64, Result<([BytesMut; 3], Held), NoRoom>>);
+pub(crate) struct ArrivingRequests {
+    all: HashMap<u64, Result<([BytesMut; 3], Held), NoRoom>>,
+    /// The sender runs in this process. It has found the memory for a transaction's steps before it made them, and
+    /// they would be refused for its own reservations.
+    is_from_sibling: bool,
+}
 
 impl ArrivingRequests {
+    pub(crate) fn new(is_from_sibling: bool) -> ArrivingRequests {
+        ArrivingRequests { all: HashMap::new(), is_from_sibling }
+    }
+
     /// Keeps a part. The stream cannot wait for memory: other requests follow, which release some.
     pub(crate) fn add(&mut self, mut part: ExecuteRequest, memory: &Arc<Memory>) {
         let whole_bytes = usize::try_from(part.whole_bytes).unwrap_or(usize::MAX);
+        let bytes = whole_bytes.saturating_mul(COPIES);
+        let is_admitted = self.is_from_sibling && !part.step.is_empty();
         let begin = || {
-            Ok((
-                Default::default(),
-                memory.reserve_now(Account::Requests, whole_bytes.saturating_mul(COPIES))?,
-            ))
+            let mut held =
+                memory.reserve_now(Account::Requests, if is_admitted { 0 } else { bytes })?;
+            held.resize(bytes);
+            Ok((Default::default(), held))
         };
-        let Ok((fields, _)) = self.0.entry(part.id).or_insert_with(begin) else { return };
+        let Ok((fields, _)) = self.all.entry(part.id).or_insert_with(begin) else { return };
         let missing = whole_bytes.saturating_sub(fields.iter().map(BytesMut::len).sum());
         for (field, bytes) in
             fields.iter_mut().zip(long_fields(&mut part)).filter(|(_, it)| !it.is_empty())
@@ -186,7 +197,7 @@ impl ArrivingRequests {
 
     /// Gives a request the bytes of its parts, and returns their memory.
     pub(crate) fn complete(&mut self, request: &mut ExecuteRequest) -> Result<Held, NoRoom> {
-        let (fields, held) = self.0.remove(&request.id).ok_or(NoRoom)??;
+        let (fields, held) = self.all.remove(&request.id).ok_or(NoRoom)??;
         long_fields(request).into_iter().zip(fields).for_each(|(to, from)| *to = from.freeze());
         Ok(held)
     }
@@ -259,5 +270,21 @@ mod tests {
         let Sent::Long(parts) = request(writes(1, 10 << 20), || true) else { panic!("it is long") };
         parts.filter(|part| !part.has_parts).for_each(|part| arriving.add(part, &memory));
         assert!(arriving.complete(&mut writes(1, 0)).is_err());
+    }
+
+    #[test]
+    fn a_transaction_does_not_refuse_its_own_step_to_a_replica_in_its_process() {
+        let memory = Arc::<Memory>::default();
+        memory.set_limit(40 << 20);
+        let _turn = memory.reserve_for_copies(20 << 20, 30 << 20).expect("it fits");
+        let arrives = |is_from_sibling| {
+            let mut arriving = ArrivingRequests::new(is_from_sibling);
+            let step =
+                ExecuteRequest { id: 1, step: vec![0; 5 << 20].into(), ..Default::default() };
+            let Sent::Long(parts) = request(step, || true) else { panic!("it is long") };
+            parts.filter(|part| !part.has_parts).for_each(|part| arriving.add(part, &memory));
+            arriving.complete(&mut writes(1, 0)).map(|held| held.bytes())
+        };
+        assert_eq!([true, false].map(arrives), [Ok(15 << 20), Err(NoRoom)]);
     }
 }

@@ -83,6 +83,13 @@ impl Siblings {
         self.replicas.lock().get(&shard)?.upgrade()
     }
 
+    /// Whether a node runs in this process.
+    pub(crate) fn has_node(&self, node: NodeId) -> bool {
+        // Not under the lock: this may be the last user of a replica.
+        let replicas: Vec<_> = self.replicas.lock().values().filter_map(Weak::upgrade).collect();
+        replicas.iter().any(|replica| replica.group().node() == node)
+    }
+
     pub(crate) fn window(&self, shard: u32) -> WriteWindow {
         self.windows.lock().entry(shard).or_default().clone()
     }

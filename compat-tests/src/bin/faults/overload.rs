@@ -11,13 +11,14 @@ use compat_tests::random::{self, Random};
 const MINUTES: u64 = 30;
 
 /// In these, one large request needs the memory that another has reserved. They run before the random mixes.
-const TIGHT_MIXES: [&str; 6] = [
+const TIGHT_MIXES: [&str; 7] = [
     "large-multis+last-pages+flood",
     "large-multis+cursors+large-searches",
     "many-keys+cursors+last-pages",
     "long-lists+flood+cursors",
     "many-keys+slow-readers+multi-searches",
     "cursors+large-multis+long-lists",
+    "large-multis+backlogs+cursors",
 ];
 
 /// How long a small command may wait beside one case, on an idle host.

@@ -1,7 +1,7 @@
 //! The guard that keeps memory on an account. Nothing here waits.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::NoRoom;
 use super::rules::{Class, SMALL_BYTES_MAX};
@@ -44,6 +44,7 @@ impl Held {
     }
 
     pub(super) fn count_as_buffer(&mut self) {
+        self.memory.imminent_bytes.fetch_sub(self.imminent(), Ordering::Relaxed);
         let is_new = !std::mem::replace(&mut self.is_buffer, true);
         self.memory.buffers.fetch_add(is_new.into(), Ordering::Relaxed);
     }
@@ -68,16 +69,25 @@ impl Held {
 
     /// Says how much of it is allocated by now. The rest still has to fit when it grows.
     pub fn set_resident(&mut self, bytes: usize) {
-        let before = self.resident();
-        self.resident_bytes = bytes;
-        self.count_resident(before);
+        self.set_sizes(self.bytes, bytes);
     }
 
-    fn count_resident(&self, before: usize) {
-        if self.is_reserved && self.resident() != before {
-            let change = self.resident().wrapping_sub(before);
-            self.memory.resident_bytes.fetch_add(change, Ordering::Relaxed);
-        }
+    /// Changes both, and with them the sums of what is resident and what is imminent.
+    fn set_sizes(&mut self, bytes: usize, resident_bytes: usize) {
+        let (resident, imminent) = (self.resident(), self.imminent());
+        (self.bytes, self.resident_bytes) = (bytes, resident_bytes);
+        let count = |sum: &AtomicUsize, before: usize, now: usize| {
+            if self.is_reserved && now != before {
+                sum.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+            }
+        };
+        count(&self.memory.resident_bytes, resident, self.resident());
+        count(&self.memory.imminent_bytes, imminent, self.imminent());
+    }
+
+    /// What it may allocate at any moment, unless it waits for more. A buffer is filled at its client's pace instead.
+    pub(crate) fn imminent(&self) -> usize {
+        if self.is_reserved && !self.is_buffer { self.bytes - self.resident() } else { 0 }
     }
 
     /// What the measurements of the process have seen of it.
@@ -87,12 +97,12 @@ impl Held {
 
     /// Changes how much it is, without waiting.
     pub fn resize(&mut self, bytes: usize) {
-        let (memory, before) = (&self.memory, std::mem::replace(&mut self.bytes, bytes));
+        let before = self.bytes;
         if bytes == before {
             return;
         }
-        self.count_resident(self.resident_bytes.min(before));
-        let change = bytes.wrapping_sub(before);
+        self.set_sizes(bytes, self.resident_bytes);
+        let (memory, change) = (&self.memory, bytes.wrapping_sub(before));
         memory.accounts[self.account as usize].fetch_add(change, Ordering::SeqCst);
         if self.is_reserved {
             memory.reserved[self.account as usize].fetch_add(change, Ordering::Relaxed);

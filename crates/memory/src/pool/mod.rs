@@ -171,6 +171,21 @@ impl Memory {
         Ok(held)
     }
 
+    /// Reserves memory for the further copies of a request that has arrived, if `needed_bytes` are free beside what
+    /// others are about to allocate. The other reservations do not count: their holders may be waiting for this one.
+    pub fn reserve_for_copies(
+        self: &Arc<Memory>,
+        bytes: usize,
+        needed_bytes: usize,
+    ) -> Option<Held> {
+        let spare_bytes = self.plan().spare_bytes;
+        let mut held = Held::none(self, Account::Requests);
+        (needed_bytes <= spare_bytes.saturating_sub(self.imminent_bytes())).then(|| {
+            held.resize(bytes);
+            held
+        })
+    }
+
     /// Waits for room. Cancel-safe.
     pub async fn reserve(
         self: &Arc<Memory>,
@@ -199,8 +214,13 @@ impl Memory {
     }
 
     /// The part of all reservations that no measurement has seen.
-    fn unallocated_bytes(&self) -> usize {
+    pub(crate) fn unallocated_bytes(&self) -> usize {
         self.reserved_bytes().saturating_sub(self.resident_bytes.load(Ordering::Relaxed))
+    }
+
+    /// A waiter that is granted its memory as a buffer is taken off twice for a moment, which can wrap the sum.
+    fn imminent_bytes(&self) -> usize {
+        self.imminent_bytes.load(Ordering::Relaxed).cast_signed().max(0).cast_unsigned()
     }
 
     /// What an account holds that is not reserved, and so exists.

@@ -260,3 +260,24 @@ async fn readers_are_blamed_only_if_their_replies_are_in_the_way() {
         assert_eq!((memory.is_starved(), memory.waits_for_readers()), (true, is_blamed));
     }
 }
+
+#[tokio::test]
+async fn further_copies_wait_for_what_others_are_about_to_allocate_and_for_nothing_else() {
+    let memory = memory();
+    let may_copy = || memory.reserve_for_copies(100 * MB, 600 * MB).is_some();
+    let mut search = at_once(&memory, 500);
+    assert!(!may_copy());
+    search.set_resident(200 * MB);
+    assert!(may_copy());
+    search.set_resident(0);
+    let mut upload = memory.nothing(Account::Requests).into_buffer();
+    upload.resize(400 * MB);
+    {
+        let mut growing = pin!(search.grow(700 * MB));
+        assert!(poll!(&mut growing).is_pending());
+        assert!(may_copy(), "both may be waiting for the request that needs the copies");
+    }
+    assert!(!may_copy());
+    drop((search, upload));
+    assert_eq!(memory.imminent_bytes.load(Ordering::Relaxed), 0);
+}

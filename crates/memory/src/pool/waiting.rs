@@ -64,6 +64,7 @@ impl Held {
         }
         let (_waits, arrived_at) = (Counted::on(&pool.waiters), Instant::now());
         let _keeps = Counted::as_many(&memory.waiting_bytes, self.bytes);
+        let _pauses = Counted::as_many(&memory.imminent_bytes, self.imminent().wrapping_neg());
         let grows = self.bytes > if is_small { 0 } else { SMALL_BYTES_MAX };
         let queue = &memory.lines[self.account as usize].queues[class as usize][usize::from(grows)];
         let _first = match self.overdraft >= Some(class) {

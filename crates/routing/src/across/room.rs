@@ -28,7 +28,8 @@ const HUGE_BYTES: usize = 8 << 20;
 const KEY_BYTES: usize = 32;
 const PART_BYTES: usize = 128;
 
-/// Beside its client's copies, a process holds it in steps, and in the logs and the data of its own replicas.
+/// Beside its client's copies, a process holds it in steps, and in the logs and the data of its own replicas. Its
+/// connection has reserved one of those and its turn reserves another. A replica reserves for the step that it gets.
 const HUGE_COPIES: usize = 3;
 
 /// For how long a transaction waits for a process that has no memory for it, and how often it looks.
@@ -76,7 +77,7 @@ impl Router {
         &self,
         sink: &impl ReplySink,
         member: &Member,
-    ) -> Result<Option<MutexGuard<'_, ()>>, Denial> {
+    ) -> Result<Option<(MutexGuard<'_, ()>, Held)>, Denial> {
         let parts = member.planned.as_ref().map_or(0, |planned| planned.parts.records());
         let bytes = member.bytes() + KEY_BYTES * member.reach.keys.len() + PART_BYTES * parts;
         if bytes < HUGE_BYTES || member.awaits_outcome {
@@ -90,13 +91,14 @@ impl Router {
                 Err(_) => {}
             }
         };
-        // Reservations do not count: their clients may be waiting for this one's.
         let deadline = Instant::now() + MEMORY_WAIT_MAX;
-        while self.shard.memory().plan().spare_bytes < HUGE_COPIES * bytes {
+        loop {
+            if let Some(held) = self.shard.memory().reserve_for_copies(bytes, HUGE_COPIES * bytes) {
+                return Ok(Some((turn, held)));
+            }
             (Instant::now() < deadline).then_some(()).ok_or(Denial::NoRoom)?;
             sleep(MEMORY_POLL).await;
         }
-        Ok(Some(turn))
     }
 
     /// Reserves what the shards have asked for on behalf of a member. Its earlier reservation has ended.

@@ -181,7 +181,7 @@ async fn serve(
     mut requests: Streaming<ExecuteRequest>,
     responses: mpsc::Sender<Sent<ExecuteResponse>>,
 ) {
-    let shared = Arc::<Requests>::default();
+    let (shared, mut work_bytes) = (Arc::<Requests>::default(), 0);
     shared.hangups.checked(uptime());
     // In a task of its own, since a long command may delay the task that serves the stream.
     base::spawn(send_keepalives(shared.clone(), responses.downgrade()));
@@ -193,7 +193,7 @@ async fn serve(
     // As those: bounded by the other node's batches, and by the keys of its blocked clients.
     let mut steps = FuturesUnordered::new();
     let (mut notes, mut silence) = (FuturesUnordered::new(), Silence::of(caller));
-    let (mut arriving, mut work_bytes) = (ArrivingRequests::default(), 0);
+    let mut arriving = ArrivingRequests::new(router.siblings.has_node(caller));
     loop {
         yield_after_much(&mut work_bytes).await;
         let unanswered = in_flight.len() + waiting.len() + steps.len();
