@@ -93,7 +93,7 @@ fn oldest_needed(tail: &Scanned) -> u64 {
         .fold(tail.header.oldest, u64::max)
 }
 
-fn file_header(disk: &dyn Disk, sequence: u64) -> Result<FileHeader, LogError> {
+pub(super) fn file_header(disk: &dyn Disk, sequence: u64) -> Result<FileHeader, LogError> {
     let name = log_file::file_name(sequence);
     let read = || {
         let file = disk.open(&name)?;

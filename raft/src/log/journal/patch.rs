@@ -11,6 +11,9 @@
 //!
 //! A log writes each place of a file once. So patches have no order, and one that the ring has not overwritten yet does
 //! no harm.
+//!
+//! The checksum does not cover the tag, so a write that is torn right after a tag can join it to an intact patch of
+//! another log. The bytes are whole records, and a patch belongs to a file only if the first has that file's salt.
 
 use crate::checksum::{crc32c, crc32c_append};
 use crate::log::record::{ALIGNMENT, padding, u32_at, u64_at};

@@ -8,7 +8,7 @@ use super::link::{self, Link};
 use super::patch::Patch;
 use super::{JOURNAL_BYTES, paths};
 use crate::disk::Disk;
-use crate::log::{LogError, log_file};
+use crate::log::{LogError, LogFile, log_file, record, recovery};
 
 /// Copies the log's patches into its files, and removes its link. `read` gets a journal's id, and returns its content
 /// if it exists.
@@ -34,12 +34,22 @@ pub(crate) fn replay(
     let mut files = BTreeMap::new();
     // The others were synced, and then freed.
     for sequence in names.iter().filter_map(|name| log_file::sequence_of(name)) {
-        files.insert(sequence, log.open(&log_file::file_name(sequence)).map_err(failed)?);
+        let salt = match recovery::file_header(log, sequence) {
+            // Recovery refuses this file, unless it is no longer needed.
+            Err(LogError::Corrupt { .. }) => continue,
+            header => header?.salt,
+        };
+        let file = log.open(&log_file::file_name(sequence)).map_err(failed)?;
+        files.insert(sequence, LogFile { file, salt });
     }
     for Patch { sequence, offset, bytes } in Patch::all_in(&journal, link.tag) {
-        files.get(&sequence).map_or(Ok(()), |file| file.write_at(bytes, offset)).map_err(failed)?;
+        if let Some(LogFile { file, salt }) = files.get(&sequence)
+            && record::decode(bytes, sequence, *salt).is_some()
+        {
+            file.write_at(bytes, offset).map_err(failed)?;
+        }
     }
-    files.values().try_for_each(|file| file.sync_data()).map_err(failed)?;
+    files.values().try_for_each(|patched| patched.file.sync_data()).map_err(failed)?;
     Link::remove(log).map_err(failed)
 }
 

@@ -78,7 +78,17 @@ impl Machine {
 }
 
 fn complete(log: &SimDisk, journal: &SimDisk) -> Result<(), LogError> {
-    replay(log, |id| log_file::read_all(journal, &format!("{id:016x}"), false).map(Some))
+    replay(log, |id| read_journal(journal, id).map(Some))
+}
+
+fn read_journal(disk: &SimDisk, id: u64) -> io::Result<Vec<u8>> {
+    log_file::read_all(disk, &format!("{id:016x}"), false)
+}
+
+/// The bytes with which the patches of a log begin.
+fn tag_of(log: &SimDisk) -> [u8; 8] {
+    let link = String::from_utf8(log_file::read_all(log, LINK, false).unwrap()).unwrap();
+    u64::from_str_radix(link.split(' ').nth(1).unwrap(), 16).unwrap().to_le_bytes()
 }
 
 fn read(disk: &SimDisk) -> io::Result<Model> {
@@ -111,6 +121,33 @@ fn a_power_cut_at_any_operation_of_a_log_or_the_journal_loses_nothing_acknowledg
         }
     }
     assert!(needed > 20, "the journal was needed only {needed} times");
+}
+
+/// A sector may end after a patch's tag, where the ring had a patch of another log before.
+#[test]
+fn a_torn_write_gives_no_log_the_bytes_of_another() {
+    for seed in 0..5 {
+        let machine = Machine::default();
+        let history = machine.run(LEVEL, seed, |_| machine.lose_power()).remove(0);
+        let [own, other] = [0, 1].map(|log| tag_of(&machine.0[log]));
+        let found = machine.0[0].after_crash(Survival::Lost);
+        let read_mixed = |id| {
+            let mut journal = read_journal(&machine.0[2].after_crash(Survival::Lost), id)?;
+            let mut mixed = journal.clone();
+            mixed
+                .as_chunks_mut()
+                .0
+                .iter_mut()
+                .filter(|word| **word == other)
+                .for_each(|tag| *tag = own);
+            assert_ne!(mixed, journal, "the other log has patches");
+            journal.extend(mixed);
+            Ok(Some(journal))
+        };
+        replay(&found, read_mixed).unwrap();
+        let model = read(&found).unwrap();
+        assert!(history.allows(&model), "seed {seed}: {}", history.explain(&model));
+    }
 }
 
 #[test]
