@@ -54,6 +54,26 @@ impl Machine {
         histories
     }
 
+    /// A machine that lost its power while it used the journal, and the history of its first log.
+    fn stopped_with_patches(seed: u64) -> (Machine, History) {
+        // The journal is begun in the background, so on a busy host the scripts may end without it.
+        let attempt = |_| {
+            let machine = Machine::default();
+            let history = machine.run(LEVEL, seed, |_| machine.lose_power()).remove(0);
+            let is_used =
+                machine.0[..2].iter().all(|log| is_linked(&log.after_crash(Survival::Lost)))
+                    && machine.journal().iter().any(|byte| *byte != 0);
+            is_used.then_some((machine, history))
+        };
+        (0..10).find_map(attempt).expect("the logs use the journal")
+    }
+
+    /// What a power failure leaves of the journal.
+    fn journal(&self) -> Vec<u8> {
+        let disk = self.0[2].after_crash(Survival::Lost);
+        log_file::read_all(&disk, &disk.file_names()[0], false).unwrap()
+    }
+
     fn lose_power(&self) {
         self.0.iter().for_each(SimDisk::stop);
     }
@@ -78,16 +98,13 @@ impl Machine {
 }
 
 fn complete(log: &SimDisk, journal: &SimDisk) -> Result<(), LogError> {
-    replay(log, |id| read_journal(journal, id).map(Some))
-}
-
-fn read_journal(disk: &SimDisk, id: u64) -> io::Result<Vec<u8>> {
-    log_file::read_all(disk, &format!("{id:016x}"), false)
+    replay(log, |id| log_file::read_all(journal, &format!("{id:016x}"), false).map(Some))
 }
 
 /// The bytes with which the patches of a log begin.
 fn tag_of(log: &SimDisk) -> [u8; 8] {
-    let link = String::from_utf8(log_file::read_all(log, LINK, false).unwrap()).unwrap();
+    let link = log_file::read_all(&log.after_crash(Survival::Lost), LINK, false).unwrap();
+    let link = String::from_utf8(link).unwrap();
     u64::from_str_radix(link.split(' ').nth(1).unwrap(), 16).unwrap().to_le_bytes()
 }
 
@@ -127,24 +144,17 @@ fn a_power_cut_at_any_operation_of_a_log_or_the_journal_loses_nothing_acknowledg
 #[test]
 fn a_torn_write_gives_no_log_the_bytes_of_another() {
     for seed in 0..5 {
-        let machine = Machine::default();
-        let history = machine.run(LEVEL, seed, |_| machine.lose_power()).remove(0);
-        let [own, other] = [0, 1].map(|log| tag_of(&machine.0[log]));
+        // Which of a machine's logs have patches left depends on their threads, so the others are of a second machine.
+        let [(machine, history), (other, _)] = [seed; 2].map(Machine::stopped_with_patches);
+        let (own_tag, other_tags) = (tag_of(&machine.0[0]), [0, 1].map(|at| tag_of(&other.0[at])));
+        let mut foreign = other.journal();
+        let words = foreign.as_chunks_mut().0.iter_mut();
+        let tags: Vec<_> = words.filter(|word| other_tags.contains(word)).collect();
+        assert!(!tags.is_empty(), "seed {seed}: the other logs have no patches");
+        tags.into_iter().for_each(|tag| *tag = own_tag);
+
         let found = machine.0[0].after_crash(Survival::Lost);
-        let read_mixed = |id| {
-            let mut journal = read_journal(&machine.0[2].after_crash(Survival::Lost), id)?;
-            let mut mixed = journal.clone();
-            mixed
-                .as_chunks_mut()
-                .0
-                .iter_mut()
-                .filter(|word| **word == other)
-                .for_each(|tag| *tag = own);
-            assert_ne!(mixed, journal, "the other log has patches");
-            journal.extend(mixed);
-            Ok(Some(journal))
-        };
-        replay(&found, read_mixed).unwrap();
+        replay(&found, |_| Ok(Some([machine.journal(), foreign].concat()))).unwrap();
         let model = read(&found).unwrap();
         assert!(history.allows(&model), "seed {seed}: {}", history.explain(&model));
     }
@@ -182,10 +192,8 @@ fn a_log_that_fails_costs_the_other_nothing() {
 
 #[test]
 fn a_power_cut_while_patches_are_copied_back_only_repeats_that() {
-    let machine = Machine::default();
-    let history = machine.run(LEVEL, 1, |_| machine.lose_power()).remove(0);
+    let (machine, history) = Machine::stopped_with_patches(1);
     let journal = machine.0[2].after_crash(Survival::Lost);
-    assert!(is_linked(&machine.0[0]));
     for operation in 1.. {
         let first = machine.0[0].after_crash(Survival::Lost);
         first.crash_at(operation);
@@ -212,8 +220,7 @@ fn a_closed_log_needs_no_journal() {
 
 #[test]
 fn a_log_whose_journal_is_missing_is_refused() {
-    let machine = Machine::default();
-    machine.run(LEVEL, 3, |_| machine.lose_power());
+    let (machine, _) = Machine::stopped_with_patches(3);
     let refused = replay(&machine.0[0].after_crash(Survival::Lost), |_| Ok(None)).unwrap_err();
     assert!(matches!(refused, LogError::Corrupt { .. }), "{refused}");
 }
