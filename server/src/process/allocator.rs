@@ -25,10 +25,15 @@ pub(super) fn release() {
     unsafe { mi::mi_collect(true) };
 }
 
-/// Gives the free pages of this thread back to the process. It may have one of 4 MiB for each size of large blocks.
+/// Gives all pages of a pool's thread back to the process. It may have one of 4 MiB for each size of large blocks.
+/// Those in use have to go too: only their owner could return them once other threads have freed their blocks.
 pub(super) fn trim_thread() {
-    // SAFETY: as above.
-    unsafe { mi::mi_collect(false) };
+    // SAFETY: this is what happens when one thread ends and another begins, and blocks outlive their thread. Without
+    // the second call, the real end of the thread would use the freed heap.
+    unsafe {
+        mi::mi_thread_done();
+        mi::mi_thread_init();
+    }
 }
 
 /// After this time without a [`release`], whichever thread frees memory next does the same.
@@ -94,6 +99,55 @@ mod tests {
     fn the_option_for_the_delay_has_the_known_default() {
         // SAFETY: the option exists.
         assert_eq!(unsafe { mi::mi_option_get(PURGE_DELAY) }, 1000);
+    }
+
+    #[test]
+    #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+    fn an_idle_thread_keeps_no_blocks_that_others_have_freed() {
+        use std::os::unix::fs::FileExt;
+        use std::ptr;
+        use std::sync::{Barrier, mpsc};
+
+        const THREADS: usize = 32;
+        const PAGE_BYTES: usize = 4096;
+        let layout = Layout::new::<[u8; memory::CHUNK_BYTES]>();
+        let pages = std::fs::File::open("/proc/self/pagemap").unwrap();
+        let is_resident = |address: &&usize| {
+            let (page, mut entry) = ((**address + layout.size() / 2) / PAGE_BYTES, [0; 8]);
+            pages.read_exact_at(&mut entry, page as u64 * 8).unwrap();
+            u64::from_ne_bytes(entry) >> 63 == 1
+        };
+        let (end, (sender, blocks)) = (Barrier::new(THREADS + 1), mpsc::channel());
+        let work = || {
+            // SAFETY: the block has this size.
+            let block = unsafe {
+                let block = Allocator.alloc(layout);
+                block.write_bytes(1, layout.size());
+                block
+            };
+            trim_thread();
+            sender.send(block.expose_provenance()).unwrap();
+            end.wait();
+        };
+        let (before, after) = std::thread::scope(|scope| {
+            (0..THREADS).for_each(|_| drop(scope.spawn(work)));
+            let blocks: Vec<usize> = blocks.iter().take(THREADS).collect();
+            let before = blocks.iter().filter(is_resident).count();
+            for address in &blocks {
+                // SAFETY: each block is freed once, and only its address is used after that.
+                unsafe { Allocator.dealloc(ptr::with_exposed_provenance_mut(*address), layout) };
+            }
+            // Only one thread at a time releases, and another test may be at it.
+            let after = (0..100).map(|_| {
+                release();
+                blocks.iter().filter(is_resident).count()
+            });
+            let after = after.min();
+            end.wait();
+            (before, after)
+        });
+        assert_eq!(before, THREADS);
+        assert!(after < Some(THREADS / 2), "{after:?} blocks are still resident");
     }
 
     #[test]
