@@ -26,8 +26,9 @@ pub fn release_memory() {
     ALLOCATOR.get().into_iter().for_each(|hooks| (hooks.release_memory)());
 }
 
-/// Runs work with large buffers, and then lets other threads have this one's free memory. An idle thread would
-/// otherwise keep tens of megabytes. It takes some microseconds.
+/// Runs work with large buffers on a thread of a pool, which then gives all its pages back to the process. An idle
+/// thread would otherwise keep tens of megabytes. It has to get new pages afterwards, so this is not for a thread that
+/// serves small commands.
 pub fn trimming<T>(work: impl FnOnce() -> T) -> T {
     let result = work();
     ALLOCATOR.get().into_iter().for_each(|hooks| (hooks.trim_thread)());
