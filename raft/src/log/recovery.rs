@@ -78,11 +78,20 @@ pub(super) fn recover(disk: &dyn Disk, files: &Files) -> Result<Recovered, LogEr
 
 /// Whether the log's last file ends within a record, or before `end_min`.
 pub(crate) fn is_cut_short(disk: &dyn Disk, end_min: LogEnd) -> Result<bool, LogError> {
+    let Some(tail) = last_file(disk)? else { return Ok(true) };
+    let end = LogEnd { sequence: tail.header.sequence, offset: tail.end as u64 };
+    Ok(tail.is_cut_short() || end < end_min)
+}
+
+/// Whether recovery reads the file with this number.
+pub(super) fn is_needed(disk: &dyn Disk, sequence: u64) -> Result<bool, LogError> {
+    Ok(last_file(disk)?.is_some_and(|tail| sequence >= oldest_needed(&tail)))
+}
+
+fn last_file(disk: &dyn Disk) -> Result<Option<Scanned>, LogError> {
     let names = disk.list().map_err(|source| LogError::Io { path: disk.path(""), source })?;
     let last = names.iter().filter_map(|name| log_file::sequence_of(name)).max();
-    let Some(sequence) = last else { return Ok(true) };
-    let tail = log_file::scan(disk, sequence, None)?;
-    Ok(tail.is_cut_short() || LogEnd { sequence, offset: tail.end as u64 } < end_min)
+    last.map(|sequence| log_file::scan(disk, sequence, None)).transpose()
 }
 
 /// The oldest file that is needed, as the last file says.

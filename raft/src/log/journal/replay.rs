@@ -31,12 +31,14 @@ pub(crate) fn replay(
             link.journal
         ))
     })?;
-    let mut files = BTreeMap::new();
+    let (mut files, mut damaged) = (BTreeMap::new(), BTreeMap::new());
     // The others were synced, and then freed.
     for sequence in names.iter().filter_map(|name| log_file::sequence_of(name)) {
         let salt = match recovery::file_header(log, sequence) {
-            // Recovery refuses this file, unless it is no longer needed.
-            Err(LogError::Corrupt { .. }) => continue,
+            Err(error @ LogError::Corrupt { .. }) => {
+                damaged.insert(sequence, error);
+                continue;
+            }
             header => header?.salt,
         };
         let file = log.open(&log_file::file_name(sequence)).map_err(failed)?;
@@ -50,6 +52,12 @@ pub(crate) fn replay(
         }
     }
     files.values().try_for_each(|patched| patched.file.sync_data()).map_err(failed)?;
+    // The link stays, so that a file which is mended still gets its patches.
+    if let Some((sequence, error)) = damaged.pop_last()
+        && recovery::is_needed(log, sequence)?
+    {
+        return Err(error);
+    }
     Link::remove(log).map_err(failed)
 }
 

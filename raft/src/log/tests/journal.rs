@@ -6,12 +6,15 @@ use std::sync::Arc;
 use super::super::journal::Place;
 use super::super::{Fsync, Log, LogError, LogOptions, LogThreads, log_file, replay};
 use super::script::{self, History, Model};
+use crate::disk::Disk;
 use crate::disk::sim::{SimDisk, Survival};
 use crate::level::NodeLevel;
 
 /// So small that a script goes round it several times.
 const JOURNAL_BYTES: u64 = 8 << 10;
 const REQUESTS: u64 = 80;
+/// The journal is begun in the background, so on a busy host the scripts may end without it.
+const ATTEMPTS: usize = 10;
 const LINK: &str = "journal";
 
 /// The disks of two logs, and that of their journal.
@@ -56,7 +59,6 @@ impl Machine {
 
     /// A machine that lost its power while it used the journal, and the history of its first log.
     fn stopped_with_patches(seed: u64) -> (Machine, History) {
-        // The journal is begun in the background, so on a busy host the scripts may end without it.
         let attempt = |_| {
             let machine = Machine::default();
             let history = machine.run(LEVEL, seed, |_| machine.lose_power()).remove(0);
@@ -65,7 +67,7 @@ impl Machine {
                     && machine.journal().iter().any(|byte| *byte != 0);
             is_used.then_some((machine, history))
         };
-        (0..10).find_map(attempt).expect("the logs use the journal")
+        (0..ATTEMPTS).find_map(attempt).expect("the logs use the journal")
     }
 
     /// What a power failure leaves of the journal.
@@ -209,11 +211,15 @@ fn a_power_cut_while_patches_are_copied_back_only_repeats_that() {
 
 #[test]
 fn a_closed_log_needs_no_journal() {
-    let machine = Machine::default();
-    let histories = machine.run(LEVEL, 2, |logs| {
-        assert!(is_linked(&machine.0[0]));
-        logs.iter().for_each(Log::close);
-    });
+    let attempt = |_| {
+        let (machine, mut was_linked) = (Machine::default(), false);
+        let histories = machine.run(LEVEL, 2, |logs| {
+            was_linked = is_linked(&machine.0[0]);
+            logs.iter().for_each(Log::close);
+        });
+        was_linked.then_some((machine, histories))
+    };
+    let (machine, histories) = (0..ATTEMPTS).find_map(attempt).expect("the log uses the journal");
     assert!(!machine.0[..2].iter().any(|disk| is_linked(&disk.after_crash(Survival::Lost))));
     assert_eq!(machine.check(&histories, Survival::Lost, "closed"), 0);
 }
@@ -223,6 +229,34 @@ fn a_log_whose_journal_is_missing_is_refused() {
     let (machine, _) = Machine::stopped_with_patches(3);
     let refused = replay(&machine.0[0].after_crash(Survival::Lost), |_| Ok(None)).unwrap_err();
     assert!(matches!(refused, LogError::Corrupt { .. }), "{refused}");
+}
+
+#[test]
+fn a_log_file_with_a_damaged_header_gets_its_patches_when_it_is_mended() {
+    let (machine, history) = Machine::stopped_with_patches(3);
+    let (found, journal) = (machine.0[0].after_crash(Survival::Lost), &machine.0[2]);
+    let journal = journal.after_crash(Survival::Lost);
+    let last = found.file_names().iter().filter_map(|name| log_file::sequence_of(name)).max();
+    let file = found.open(&log_file::file_name(last.unwrap())).unwrap();
+    let mut first = [0];
+    file.read_at(&mut first, 0).unwrap();
+
+    file.write_at(&[!first[0]], 0).unwrap();
+    let refused = complete(&found, &journal).unwrap_err();
+    assert!(matches!(refused, LogError::Corrupt { .. }) && is_linked(&found), "{refused}");
+
+    file.write_at(&first, 0).unwrap();
+    complete(&found, &journal).unwrap();
+    assert!(history.allows(&read(&found).unwrap()));
+}
+
+#[test]
+fn a_damaged_file_that_is_no_longer_needed_does_not_stop_the_replay() {
+    let (machine, history) = Machine::stopped_with_patches(3);
+    let found = machine.0[0].after_crash(Survival::Lost);
+    found.create(&log_file::file_name(0)).unwrap();
+    complete(&found, &machine.0[2].after_crash(Survival::Lost)).unwrap();
+    assert!(!is_linked(&found) && history.allows(&read(&found).unwrap()));
 }
 
 #[test]
