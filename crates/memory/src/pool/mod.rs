@@ -218,6 +218,11 @@ impl Memory {
         self.reserved_bytes().saturating_sub(self.resident_bytes.load(Ordering::Relaxed))
     }
 
+    /// What is reserved for replies that have yet to arrive.
+    fn room_bytes(&self) -> usize {
+        self.reserved[Account::Replies as usize].load(Ordering::Relaxed)
+    }
+
     /// A waiter that is granted its memory as a buffer is taken off twice for a moment, which can wrap the sum.
     fn imminent_bytes(&self) -> usize {
         self.imminent_bytes.load(Ordering::Relaxed).cast_signed().max(0).cast_unsigned()

@@ -1,10 +1,11 @@
 //! When a reservation is granted. The first of these rules that applies decides:
 //!
-//! 1. [`Held::has_room`]: its pool has room. Small reservations have some more.
+//! 1. [`Held::has_room`]: its pool and the process have room. Small reservations have some more.
 //! 2. [`Held::is_free`]: it is a short buffer, and the process is not crowded.
 //! 3. [`Held::overdraws`]: it is one of the few of its [`Class`] that may exceed the pool. Requests grow step by step,
 //!    and without this they would fill the pool with their first halves and wait for each other for ever.
 //! 4. It is starved, and the process has more memory than it was advised to.
+//! 5. [`Held::borrows`]: it is starved work, and lacks only the room for replies, which may be waiting for it.
 
 use std::sync::atomic::Ordering;
 
@@ -15,7 +16,8 @@ use crate::{Account, Plan};
 /// The largest small reservation: a value of 1 MiB with its copies.
 pub const SMALL_BYTES_MAX: usize = 4 << 20;
 
-/// Small reservations may exceed the pool by this share of it. Each account may always have as much.
+/// Small reservations may exceed the pool by this share of it. Each account may always have as much, which the
+/// margin of the process covers.
 const SMALL_ONE_IN: usize = 4;
 
 /// The largest medium reservation is this share of the pool.
@@ -24,6 +26,9 @@ const MEDIUM_ONE_IN: usize = 8;
 /// So many of a class may overdraw the pool. Of the large ones, one may.
 const SMALL_OVERDRAFTS_MAX: usize = 8;
 const MEDIUM_OVERDRAFTS_MAX: usize = 2;
+
+/// Work of up to this share of its pool may borrow. The margin of the process, which is as large as that pool, covers it.
+const BORROWED_ONE_IN: usize = 2;
 
 /// The size of a reservation. Each class has its own queues and overdrafts, so none waits behind a larger one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,12 +88,14 @@ impl Held {
         plan: &Plan,
         waited: Waited,
     ) -> bool {
-        let (more, free) = (bytes - self.bytes, self.free_bytes(plan));
+        let for_work = if waited.is_overdue { 0 } else { self.left_for_work(bytes) };
+        let (more, free) = (bytes - self.bytes, self.free_bytes(plan).saturating_sub(for_work));
         let is_granted = self.overdraws(more, class, free, waited)
             || (waited.is_starved
                 && self.account != Account::Work
                 && more <= free
-                && self.memory.pool_bytes(self.account) + more <= plan.clients_bytes_max);
+                && self.memory.pool_bytes(self.account) + more <= plan.clients_bytes_max)
+            || (waited.is_starved && self.borrows(more, plan));
         if is_granted {
             self.resize(bytes);
         }
@@ -120,11 +127,34 @@ impl Held {
         let (size, used) = (self.pool().size(), memory.pool_bytes(self.account));
         match class {
             Class::Small => {
-                memory.held_bytes(self.account) + more <= size / SMALL_ONE_IN
-                    || used + more <= size + size / SMALL_ONE_IN
+                memory.held_bytes(self.account) + more <= (size / SMALL_ONE_IN).max(SMALL_BYTES_MAX)
+                    || (used + more <= size + size / SMALL_ONE_IN
+                        && more + memory.unallocated_bytes() <= memory.plan().spare_bytes)
             }
-            Class::Medium | Class::Large => used + more <= size && more <= memory.spare_bytes(),
+            Class::Medium | Class::Large => {
+                used + more <= size && more + self.left_for_work(bytes) <= memory.spare_bytes()
+            }
         }
+    }
+
+    /// What a new large room for replies has to leave free beside others: work has to compute what fills them.
+    fn left_for_work(&self, bytes: usize) -> usize {
+        let others = self.memory.room_bytes().saturating_sub(self.bytes);
+        let is_further = self.account == Account::Replies
+            && self.bytes <= SMALL_BYTES_MAX
+            && bytes.min(others) > SMALL_BYTES_MAX;
+        if is_further { self.memory.work.size().min(others + bytes) } else { 0 }
+    }
+
+    /// Whether it is the only work, and fits if the room for replies does not count. The process may have grown since
+    /// that was reserved.
+    fn borrows(&self, more: usize, plan: &Plan) -> bool {
+        let memory = &self.memory;
+        let of_others = memory.unallocated_bytes().saturating_sub(memory.room_bytes());
+        self.account == Account::Work
+            && memory.held_bytes(Account::Work) == 0
+            && more <= self.pool().size() / BORROWED_ONE_IN
+            && more + of_others <= plan.spare_bytes
     }
 
     /// Such a buffer needs a reservation only in a crowd, which may have ended while it waited.

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use super::waiting::{READERS_WAIT_MAX, RECHECK_INTERVAL, SHRINKING_MAX, SILENCE_MAX};
 use super::*;
 use crate::system::System;
+use crate::{Demand, Tenant};
 
 const MB: usize = 1 << 20;
 
@@ -16,6 +17,20 @@ fn memory() -> Arc<Memory> {
     let memory = Arc::<Memory>::default();
     memory.set_limit(1024 * MB);
     memory
+}
+
+/// Leaves such a process 60 MB to spare, for as long as it lives.
+fn fill(memory: &Memory) -> Arc<dyn Tenant> {
+    struct Data;
+    impl Tenant for Data {
+        fn demand(&self) -> Demand {
+            Demand { bytes: 900 * MB, ..Demand::default() }
+        }
+        fn follow(&self, _: &Plan, _: &mut dyn Iterator<Item = &Demand>) {}
+    }
+    let data: Arc<dyn Tenant> = Arc::new(Data);
+    memory.add_tenant(Arc::downgrade(&data));
+    data
 }
 
 fn at_once(memory: &Arc<Memory>, mb: usize) -> Held {
@@ -103,7 +118,9 @@ async fn requests_that_grow_do_not_wait_for_each_other_for_ever() {
 async fn of_two_requests_that_need_each_others_memory_one_is_refused_soon() {
     let memory = memory();
     let grow = |mut held: Held| async move { held.grow(800 * MB).await };
-    let both = futures::future::join_all([450, 450].map(|mb| grow(at_once(&memory, mb))));
+    let mut both = [5, 5].map(|mb| at_once(&memory, mb));
+    both.iter_mut().for_each(|held| held.grow(450 * MB).now_or_never().unwrap().unwrap());
+    let both = futures::future::join_all(both.map(grow));
     assert_eq!(timeout(SILENCE_MAX / 2, both).await.unwrap(), [Ok(()), Err(NoRoom)]);
 }
 
@@ -113,6 +130,40 @@ async fn work_does_not_wait_long_for_the_room_of_replies_that_are_queued_behind_
     let _queued = at_once(&memory, 300);
     let work = timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Work, 700 * MB));
     assert!(work.await.unwrap().is_err());
+}
+
+#[tokio::test]
+async fn the_room_for_replies_leaves_memory_for_the_work_that_fills_it() {
+    let memory = memory();
+    let _data = fill(&memory);
+    let reserve = |account| memory.reserve(account, 10 * MB).now_or_never();
+    let rooms = Vec::from_iter(std::iter::from_fn(|| reserve(Account::Replies)));
+    let work = Vec::from_iter(std::iter::from_fn(|| reserve(Account::Work)));
+    assert_eq!((rooms.len(), work.len()), (3, 3));
+}
+
+#[tokio::test]
+async fn the_small_reservations_of_a_process_without_spare_memory_fit_its_margin() {
+    let memory = memory();
+    let _data = fill(&memory);
+    memory.set_limit(960 * MB);
+    let all = [Account::Requests, Account::Replies, Account::Work].map(|account| {
+        Vec::from_iter(std::iter::from_fn(|| memory.reserve(account, MB).now_or_never()))
+    });
+    assert_eq!(all.map(|held| held.len()), [15; 3], "the margin has 60 MB");
+}
+
+#[tokio::test]
+async fn one_work_at_a_time_borrows_the_room_for_replies_if_the_process_has_grown() {
+    let memory = memory();
+    let _rooms = at_once(&memory, 60);
+    let _data = fill(&memory);
+    assert_eq!(memory.reserve(Account::Work, 40 * MB).await.err(), Some(NoRoom));
+    let first = memory.reserve(Account::Work, 10 * MB).await.unwrap();
+    let mut second = pin!(memory.reserve(Account::Work, 10 * MB));
+    assert!(timeout(2 * PATIENCE, &mut second).await.is_err());
+    drop(first);
+    assert!(second.await.is_ok());
 }
 
 #[tokio::test]

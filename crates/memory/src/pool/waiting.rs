@@ -139,7 +139,7 @@ impl Held {
     /// For how long the accounts may stand still. Room that is reserved for replies is of no use to work: its holders
     /// may be queued behind that. Neither is what other waiters have, who in turn wait for that room.
     fn silence_max(&self, bytes: usize, plan: &Plan) -> Duration {
-        let for_replies = self.memory.reserved[Account::Replies as usize].load(Ordering::Relaxed);
+        let for_replies = self.memory.room_bytes();
         let of_waiters = self.memory.waiting_bytes.load(Ordering::SeqCst);
         // They are neither released nor free.
         let wanted = bytes + 2 * (for_replies + of_waiters);
