@@ -8,6 +8,9 @@ use crate::system::Usage;
 /// A process that has less than half of its limit free may grow by this share of it between two releases.
 const GROWTH_ONE_IN: usize = 32;
 
+/// Close to the limit, it may grow only by this share of what is free.
+const GROWTH_OF_FREE_ONE_IN: usize = 4;
+
 /// Follows the size of a process.
 pub(crate) struct ReleaseTrigger {
     /// Its least size since the last release.
@@ -22,8 +25,9 @@ impl ReleaseTrigger {
     /// Takes a measurement, and returns whether to release now.
     pub(crate) fn is_due(&mut self, usage: Usage) -> bool {
         let growth = usage.own_bytes.saturating_sub(self.least_bytes);
-        let is_due =
-            usage.free_bytes < usage.limit_bytes / 2 && growth > usage.limit_bytes / GROWTH_ONE_IN;
+        let growth_max =
+            (usage.limit_bytes / GROWTH_ONE_IN).min(usage.free_bytes / GROWTH_OF_FREE_ONE_IN);
+        let is_due = usage.free_bytes < usage.limit_bytes / 2 && growth > growth_max;
         if is_due || growth == 0 {
             self.least_bytes = usage.own_bytes;
         }
@@ -39,7 +43,7 @@ mod tests {
     fn only_a_process_that_grows_beyond_half_of_its_limit_releases_early() {
         let mut trigger = ReleaseTrigger::new();
         let is_due = |mb: &usize| trigger.is_due(Usage::of_process(1024 << 20, mb << 20));
-        let sizes = [100, 500, 520, 540, 560, 560, 530, 565];
-        assert_eq!(Vec::from_iter(sizes.into_iter().filter(is_due)), [520, 560, 565]);
+        let sizes = [100, 500, 520, 540, 560, 560, 530, 565, 960, 970, 975];
+        assert_eq!(Vec::from_iter(sizes.into_iter().filter(is_due)), [520, 560, 565, 960, 975]);
     }
 }
