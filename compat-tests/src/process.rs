@@ -124,6 +124,11 @@ impl Process {
         self.status_bytes("VmHWM:")
     }
 
+    /// The same without the pages of its program, which the kernel can drop.
+    pub fn anonymous_peak_bytes(&self) -> u64 {
+        self.peak_bytes() - self.status_bytes("RssFile:")
+    }
+
     /// See [`Process::peak_bytes`].
     pub fn reset_peak(&self) {
         std::fs::write(format!("/proc/{}/clear_refs", self.id()), "5").expect("it runs");

@@ -26,6 +26,11 @@ const CLIENTS_BYTES_MIN_MAX: usize = 64 << 20;
 const RESERVE_ONE_IN: usize = 128;
 const RESERVE_BYTES_MAX: usize = 8 << 20;
 
+/// The replies that all replicas keep for other nodes may take this share of the spare memory, and always a share
+/// of that for work. The margin covers the latter.
+const KEPT_ONE_IN: usize = 2;
+const KEPT_MIN_ONE_IN: usize = 4;
+
 /// The tables of all replicas have this share.
 const TABLES_ONE_IN: usize = 16;
 
@@ -42,6 +47,8 @@ pub struct Demand {
     pub bytes_max: usize,
     /// By how much its data have been larger since its checkpoint.
     pub shrunk_bytes: usize,
+    /// The replies that it keeps for other nodes.
+    pub kept_bytes: usize,
     /// `None`: it has the current data of its shard.
     pub backlog: Option<Backlog>,
 }
@@ -87,6 +94,8 @@ pub struct Plan {
     pub clients_bytes_max: usize,
     /// What long reads and searches may take at once.
     pub work_bytes: usize,
+    /// The sum of the replicas' [`Demand::kept_bytes`].
+    kept_bytes: usize,
     /// The sum of the replicas' `maxmemory`, and [`advised_bytes`] for it; `None`: a replica has none.
     wanted: Option<(usize, usize)>,
 }
@@ -144,6 +153,7 @@ impl Plan {
             clients_bytes: for_clients(spare_bytes.min(spare_of_target)),
             clients_bytes_max: for_clients(spare_bytes),
             work_bytes,
+            kept_bytes: replicas.iter().map(|it| it.kept_bytes).sum(),
             wanted,
         }
     }
@@ -151,6 +161,14 @@ impl Plan {
     /// What each replica may use for a table whose entries it can drop, such as the keys that its clients cache.
     pub fn table_bytes(&self) -> usize {
         self.usage.limit_bytes / TABLES_ONE_IN / self.replicas
+    }
+
+    /// The limit of [`Demand::kept_bytes`] for a replica beside the `others`: what they leave, or an equal share.
+    pub fn kept_bytes_max<'a>(&self, others: impl IntoIterator<Item = &'a Demand>) -> usize {
+        let of_all = self.kept_bytes.saturating_add(self.spare_bytes) / KEPT_ONE_IN;
+        let of_all = of_all.max(self.work_bytes / KEPT_MIN_ONE_IN);
+        let of_others = others.into_iter().map(|other| other.kept_bytes).sum();
+        of_all.saturating_sub(of_others).max(of_all / self.replicas)
     }
 
     /// What each replica of a full process has for the writes that Redis allows beyond `maxmemory`.
@@ -256,6 +274,20 @@ mod tests {
         let [before, after] = [750, 0].map(with_shrunk);
         assert_eq!((before.is_full(), before.shrunk_bytes_max), (true, 32 * MB));
         assert_eq!((after.is_full(), after.shrunk_bytes_max), (false, usize::MAX));
+    }
+
+    #[test]
+    fn the_kept_replies_of_all_replicas_take_half_of_the_spare_memory() {
+        let limits = |kept_mb: [usize; 3]| {
+            let replicas = kept_mb.map(|mb| Demand { kept_bytes: mb * MB, ..demand(250, 0) });
+            let usage = Usage::of_process(1024 * MB, (900 + kept_mb.iter().sum::<usize>()) * MB);
+            let plan = Plan::of(usage, &replicas, 0, &mut None);
+            [[1, 2], [0, 2], [0, 1]]
+                .map(|others| plan.kept_bytes_max(others.map(|at| &replicas[at])) / MB)
+        };
+        assert_eq!(limits([30, 0, 0]), [30, 10, 10], "one alone may take it all");
+        assert_eq!(limits([30, 4, 0]), [26, 10, 10], "and gives way");
+        assert_eq!(limits([20, 20, 20]), [10, 10, 10]);
     }
 
     #[test]

@@ -22,9 +22,6 @@ const KEPT_FOR_WRITES_ONE_IN: usize = 32;
 /// No index fails while its shard is smaller. The log may create it again after `maxmemory` was lowered.
 const UNLIMITED_BYTES_MAX: usize = 8 << 20;
 
-/// The replies that a replica keeps for other nodes may take this share of the spare memory, or as much as work.
-const KEPT_REPLIES_ONE_IN: usize = 2;
-
 /// See the module's documentation.
 pub(crate) struct ReplicaMemory {
     pub(crate) keyspace: Arc<Keyspace>,
@@ -38,13 +35,12 @@ pub(crate) struct ReplicaMemory {
 impl Tenant for ReplicaMemory {
     fn demand(&self) -> Demand {
         let (bytes, bytes_max) = (self.keyspace.memory_bytes(), self.data_bytes_max());
-        let Some(group) = self.group.get() else {
-            return Demand { bytes, bytes_max, ..Demand::default() };
-        };
+        let own =
+            Demand { bytes, bytes_max, kept_bytes: self.witness.bytes(), ..Demand::default() };
+        let Some(group) = self.group.get() else { return own };
         let mut catch_up = self.catch_up.lock();
         catch_up.note(Sample::of(group, self.keyspace.last_now_ms()));
-        let backlog = catch_up.backlog();
-        Demand { bytes, bytes_max, shrunk_bytes: group.shrunk_bytes() as usize, backlog }
+        Demand { shrunk_bytes: group.shrunk_bytes() as usize, backlog: catch_up.backlog(), ..own }
     }
 
     fn follow(&self, plan: &Plan, others: &mut dyn Iterator<Item = &Demand>) {
@@ -52,12 +48,12 @@ impl Tenant for ReplicaMemory {
         self.keyspace.set_own_memory(plan.spare_bytes, plan.is_full());
         self.keyspace.set_share_of_memory(plan.growth_bytes, plan.replicas);
         self.keyspace.set_index_limit(self.index_limit(plan));
-        let for_replies =
-            self.witness.bytes().saturating_add(plan.spare_bytes) / KEPT_REPLIES_ONE_IN;
-        self.witness.set_limits(self.keyspace.draft_bytes_max(), for_replies.max(plan.work_bytes));
+        let others = Vec::from_iter(others);
+        let kept_bytes_max = plan.kept_bytes_max(others.iter().copied());
+        self.witness.set_limits(self.keyspace.draft_bytes_max(), kept_bytes_max);
         let Some(group) = self.group.get() else { return };
         group.report_memory(plan.reported_bytes());
-        let backlogs = others.filter_map(|other| other.backlog);
+        let backlogs = others.iter().filter_map(|other| other.backlog);
         let orders = self.catch_up.lock().follow(backlogs, Allowance::of(plan));
         group.limit_intake(orders.bytes_max);
         let is_in_the_way = group.shrunk_bytes() as usize > plan.shrunk_bytes_max;

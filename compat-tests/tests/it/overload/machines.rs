@@ -146,3 +146,46 @@ fn a_machine_that_applies_its_log_again_keeps_only_the_replies_that_fit() {
     let kept: u64 = testbed.metric(follower, "ringfort_standby_replies_bytes").values().sum();
     assert!((1..LIMIT_MB * MB / 2).contains(&(kept as usize)), "it keeps {} MB", kept >> 20);
 }
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn the_replies_that_all_replicas_keep_fit_their_full_machine() {
+    const LIMIT_BYTES: u64 = 700 << 20;
+    const KEYS: usize = 18;
+    let mut testbed = Testbed::new(Machines::create(HOSTS, HOSTS), HOSTS);
+    testbed.form_with(6, &format!("--single-redis --set memory-limit={LIMIT_BYTES}"));
+    // Equal replies would share their memory.
+    let values = Vec::from_iter((0..KEYS).map(|key| value(key)[..3 * MB].to_owned()));
+    let (mut client, values) = (testbed.machines.client(0), &values);
+    let mut store = |key: usize, value| client.call(&["SET", &key.to_string(), value]);
+    (0..KEYS).for_each(|key| assert_eq!(store(key, &values[key][..]).text(), "OK"));
+    let mut refused = (KEYS..10_000).filter(|key| store(*key, &values[0][..100_000]).is_error());
+    assert!(refused.nth(100).is_some(), "1 GB does not fit");
+
+    // A replica keeps the last reply of each client. Nobody releases those of a log that is applied again.
+    let read_at_once = |testbed: &Testbed| {
+        std::thread::scope(|scope| {
+            for number in 0..180 {
+                let port = testbed.machines.port(number % HOSTS);
+                let mut reader = Client::connect_within(port, LIMIT).unwrap();
+                scope.spawn(move || {
+                    assert_eq!(reader.call(&["AUTH", PASSWORD]).text(), "OK");
+                    for key in (number / HOSTS..).take(3) {
+                        let reply = reader.call(&["GETEX", &(key % KEYS).to_string(), "PERSIST"]);
+                        assert!(!reply.is_error(), "{reply}");
+                        assert!(reply.text() == values[key % KEYS]);
+                    }
+                });
+            }
+        });
+    };
+    read_at_once(&testbed);
+    testbed.machines.kill(2);
+    testbed.machines.start(2);
+    testbed.wait_until_ready();
+    read_at_once(&testbed);
+    let peaks = Vec::from_iter(
+        (0..HOSTS).map(|host| testbed.machines.started(host).anonymous_peak_bytes()),
+    );
+    assert!(peaks.iter().all(|peak| *peak < LIMIT_BYTES), "they took {peaks:?} bytes");
+}

@@ -115,7 +115,7 @@ impl Machine for ShardMachine {
         self.keyspace.relieve_indexes();
         let later_steps = || self.slots.awaited_steps().saturating_sub(is_step.into());
         let in_flight = || self.batcher.flights.count() + later_steps();
-        self.pacing.after_entry(&self.keyspace, bytes, in_flight);
+        self.pacing.after_entry(&self.keyspace, bytes, self.witness.bytes(), in_flight);
         Ok(())
     }
 

@@ -65,7 +65,7 @@ struct State {
     unpaced_bytes: usize,
     unwaited_bytes: usize,
     unchecked_bytes: usize,
-    /// The same since the process was last measured, and the size of the data then.
+    /// The same since the process was last measured, and the size of the data and the kept replies then.
     unmeasured_bytes: usize,
     measured_data_bytes: usize,
     /// The size that the data can reach without a `maxmemory`; 0: not known yet.
@@ -85,15 +85,17 @@ impl Pacing {
         Pacing { settings, memory, state: Mutex::default() }
     }
 
-    /// Called after an entry of this size. `in_flight` counts the later entries that this node has proposed.
+    /// Called after an entry of this size. `kept_bytes` are the replies that the replica keeps, and `in_flight` counts
+    /// the later entries that this node has proposed.
     pub(super) fn after_entry(
         &self,
         keyspace: &Keyspace,
         entry_bytes: usize,
+        kept_bytes: usize,
         in_flight: impl FnOnce() -> usize,
     ) {
         let mut state = self.state.lock();
-        state.measure(keyspace, entry_bytes, &self.memory);
+        state.measure(keyspace.stored_bytes() + kept_bytes, entry_bytes, &self.memory);
         let limits = [self.settings.maxmemory_bytes(), state.machine_limit];
         let Some(limit) = limits.into_iter().filter(|limit| *limit > 0).min() else { return };
         state.count(keyspace, entry_bytes);
@@ -118,9 +120,8 @@ impl Drop for Pacing {
 
 impl State {
     /// Lets the budget see every few megabytes of growth, so that writes are refused in time.
-    fn measure(&mut self, keyspace: &Keyspace, entry_bytes: usize, memory: &Memory) {
+    fn measure(&mut self, data_bytes: usize, entry_bytes: usize, memory: &Memory) {
         self.unmeasured_bytes += entry_bytes;
-        let data_bytes = keyspace.stored_bytes();
         if self.unmeasured_bytes.max(data_bytes.abs_diff(self.measured_data_bytes)) >= MEASURE_BYTES
         {
             let plan = if data_bytes.abs_diff(self.measured_data_bytes) >= MEASURE_BYTES {

@@ -276,7 +276,7 @@ fn entries_in_flight_share_one_pause_for_a_checkpoint() {
     let pauses_after = |entry_bytes: &[usize], in_flight: usize| {
         let has_paused = |(number, bytes): &(usize, &usize)| {
             let mut has_paused = false;
-            pacing.after_entry(&machine.keyspace, **bytes, || {
+            pacing.after_entry(&machine.keyspace, **bytes, 0, || {
                 has_paused = true;
                 if *number == 0 { in_flight } else { 0 }
             });
