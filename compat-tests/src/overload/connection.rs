@@ -173,12 +173,11 @@ impl Connection {
     fn read_string(&mut self, len: usize, look: impl Fn(usize, &[u8])) {
         let mut at = 0;
         while at < len {
-            let arrived = self
-                .0
-                .fill_buf()
-                .ok()
-                .filter(|it| !it.is_empty())
-                .expect("a client that behaves is not closed");
+            let arrived = match self.0.fill_buf() {
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
+                Ok(arrived @ [_, ..]) => arrived,
+                ended => panic!("a client that behaves was closed: {ended:?}"),
+            };
             let taken = arrived.len().min(len - at);
             look(at, &arrived[..taken]);
             self.0.consume(taken);
