@@ -27,7 +27,7 @@ const MEDIUM_ONE_IN: usize = 8;
 const SMALL_OVERDRAFTS_MAX: usize = 8;
 const MEDIUM_OVERDRAFTS_MAX: usize = 2;
 
-/// Work of up to this share of its pool may borrow. The margin of the process, which is as large as that pool, covers it.
+/// Work of up to this share of its pool may borrow. The margin of the process is as large as that pool, and covers it.
 const BORROWED_ONE_IN: usize = 2;
 
 /// The size of a reservation. Each class has its own queues and overdrafts, so none waits behind a larger one.
