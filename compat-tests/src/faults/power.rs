@@ -34,11 +34,12 @@ pub(super) fn cut_all(test: &mut FaultTest, _: &Load) {
 pub(super) fn fill_disk(test: &mut FaultTest, load: &Load) {
     let (leader, follower) = (test.leader(), test.follower());
     let victim = *test.random.pick(&[leader, follower]);
-    test.disks[victim].fill();
     let mut client = test.cluster.cluster_client();
     let (key, value) =
         (format!("{{{}}}:big", test.cluster.tags()[test.shard()]), [b'v'; BIG_BYTES]);
     wait::until_true("a node to stop because of its full disk", STOP_LIMIT, || {
+        // The node frees its reserve and its old files, and could go on in that room.
+        test.disks[victim].fill();
         client.call(key.as_bytes(), &[b"SET", key.as_bytes(), &value]);
         test.cluster.has_ended(victim)
     });
