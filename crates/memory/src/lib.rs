@@ -7,6 +7,7 @@
 //! |---|---|
 //! | the limit of the process, and how much of it is in use | `system` |
 //! | how that is divided between data, clients and work | `plan` |
+//! | what a process may use when it has none to spare | `margin` |
 //! | when freed memory is returned to the system early | `release` |
 //! | reservations, and who waits for them | `pool` |
 //! | what needs no reservation | `crowd` |
@@ -21,6 +22,7 @@
 mod chunks;
 mod crowd;
 mod lanes;
+mod margin;
 mod plan;
 mod pool;
 mod release;
@@ -167,8 +169,8 @@ impl Memory {
             table_bytes_max: AtomicUsize::new(usize::MAX),
             loading: AtomicUsize::new(0),
             buffers: AtomicUsize::new(0),
-            clients: Pool::new(plan.clients_bytes),
-            work: Pool::new(plan.work_bytes),
+            clients: Pool::new(plan.clients_bytes, plan.margin.for_client_account()),
+            work: Pool::new(plan.work_bytes, plan.margin.for_work()),
             lines: Default::default(),
             chunks: Chunks::default(),
             lanes,
@@ -256,8 +258,8 @@ impl Memory {
         );
         state.plan = plan;
         self.measure_at_bytes.store(held + UNMEASURED_BYTES_MAX, Ordering::Relaxed);
-        self.clients.set_size(plan.clients_bytes);
-        self.work.set_size(plan.work_bytes);
+        self.clients.set_sizes(plan.clients_bytes, plan.margin.for_client_account());
+        self.work.set_sizes(plan.work_bytes, plan.margin.for_work());
         self.table_bytes_max.store(plan.table_bytes(), Ordering::Relaxed);
         let backlog = Some(Backlog { position_ms: None, is_moving: true });
         let loading = is_any_loading.then_some(Demand { backlog, ..Demand::default() });

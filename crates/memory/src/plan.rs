@@ -2,6 +2,7 @@
 
 use bytesize::ByteSize;
 
+use crate::margin::Margin;
 use crate::system::Usage;
 
 /// What a replica takes beside its data: its log's buffers, its threads and its tables of slots.
@@ -10,26 +11,16 @@ const REPLICA_BYTES: usize = 30 << 20;
 /// What the advice adds for all clients and their work.
 const CLIENTS_BYTES: usize = 256 << 20;
 
-/// Nothing is planned for this share of the limit, within these bounds. It is for Raft, for small commands, and for
-/// what is allocated between two measurements.
-const MARGIN_ONE_IN: usize = 16;
-const MARGIN_BYTES_MIN: usize = 8 << 20;
-const MARGIN_BYTES_MAX: usize = 1 << 30;
-
 /// Work has this share, and clients at least as much, however full the process is.
 const WORK_ONE_IN: usize = 16;
 const WORK_BYTES_MIN: usize = 8 << 20;
 const CLIENTS_BYTES_MIN_MAX: usize = 64 << 20;
 
-/// The data of a full process may grow by this share of it, and those of a replica by at most so much. With the log's
-/// buffers, that can take three times as much of the margin.
-const RESERVE_ONE_IN: usize = 128;
+/// The data of each replica of a full process may grow by at most so much.
 const RESERVE_BYTES_MAX: usize = 8 << 20;
 
-/// The replies that all replicas keep for other nodes may take this share of the spare memory, and always a share
-/// of that for work. The margin covers the latter.
+/// The replies that all replicas keep for other nodes may take this share of the spare memory.
 const KEPT_ONE_IN: usize = 2;
-const KEPT_MIN_ONE_IN: usize = 4;
 
 /// The tables of all replicas have this share.
 const TABLES_ONE_IN: usize = 16;
@@ -94,6 +85,7 @@ pub struct Plan {
     pub clients_bytes_max: usize,
     /// What long reads and searches may take at once.
     pub work_bytes: usize,
+    pub(crate) margin: Margin,
     /// The sum of the replicas' [`Demand::kept_bytes`].
     kept_bytes: usize,
     /// The sum of the replicas' `maxmemory`, and [`advised_bytes`] for it; `None`: a replica has none.
@@ -117,13 +109,13 @@ impl Plan {
         let data_max = (limit.saturating_sub(count * REPLICA_BYTES) / 5 * 4).max(limit / 2);
         // Eviction lets the data exceed `maxmemory` for a moment, and the replies of ONCE are beside it.
         let data_max = data_max.max(fitting + fitting / 8);
-        let margin = (limit / MARGIN_ONE_IN).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX);
-        let spare_bytes = usage.free_bytes.saturating_sub(margin);
+        let margin = Margin::of_limit(limit);
+        let spare_bytes = usage.free_bytes.saturating_sub(margin.bytes());
         let is_short = spare_bytes == 0;
         // Deleted keys leave room for new ones, though their memory seldom returns to the system.
         *short_at_bytes = is_short.then(|| short_at_bytes.unwrap_or(data));
         let room = match *short_at_bytes {
-            Some(_) if usage.free_bytes < margin / 2 => 0,
+            Some(_) if usage.free_bytes < margin.bytes() / 2 => 0,
             Some(bytes) => bytes.max(fitting + fitting / 32).saturating_sub(data),
             None => spare_bytes,
         };
@@ -140,7 +132,8 @@ impl Plan {
                 spare.saturating_add(charged_bytes).saturating_sub(fitting.saturating_sub(data));
             (left / 2).max(work_bytes.min(CLIENTS_BYTES_MIN_MAX))
         };
-        let spare_of_target = target.saturating_sub(usage.own_bytes + target / MARGIN_ONE_IN);
+        let spare_of_target =
+            target.saturating_sub(usage.own_bytes + Margin::of_limit(target).bytes());
         let lasting = data + data / 4 + count * REPLICA_BYTES;
         Plan {
             usage,
@@ -153,6 +146,7 @@ impl Plan {
             clients_bytes: for_clients(spare_bytes.min(spare_of_target)),
             clients_bytes_max: for_clients(spare_bytes),
             work_bytes,
+            margin,
             kept_bytes: replicas.iter().map(|it| it.kept_bytes).sum(),
             wanted,
         }
@@ -166,14 +160,14 @@ impl Plan {
     /// The limit of [`Demand::kept_bytes`] for a replica beside the `others`: what they leave, or an equal share.
     pub fn kept_bytes_max<'a>(&self, others: impl IntoIterator<Item = &'a Demand>) -> usize {
         let of_all = self.kept_bytes.saturating_add(self.spare_bytes) / KEPT_ONE_IN;
-        let of_all = of_all.max(self.work_bytes / KEPT_MIN_ONE_IN);
+        let of_all = of_all.max(self.margin.for_kept_replies());
         let of_others = others.into_iter().map(|other| other.kept_bytes).sum();
         of_all.saturating_sub(of_others).max(of_all / self.replicas)
     }
 
     /// What each replica of a full process has for the writes that Redis allows beyond `maxmemory`.
     pub fn reserve_bytes(&self) -> usize {
-        (self.usage.limit_bytes / RESERVE_ONE_IN / self.replicas).min(RESERVE_BYTES_MAX)
+        (self.margin.for_data() / self.replicas).min(RESERVE_BYTES_MAX)
     }
 
     /// By how much the replicas together may exceed the sizes that their shards have had at one time.

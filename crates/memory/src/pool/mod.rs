@@ -44,6 +44,8 @@ impl NoRoom {
 #[derive(Default)]
 pub(crate) struct Pool {
     size: AtomicUsize,
+    /// What each of its accounts may take of the [margin](crate::margin).
+    margin_bytes: AtomicUsize,
     waiters: AtomicUsize,
     /// Those of them who are first in their queues, and have run out of patience.
     starved: AtomicUsize,
@@ -59,8 +61,8 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
-    pub(crate) fn new(size: usize) -> Pool {
-        Pool { size: size.into(), ..Pool::default() }
+    pub(crate) fn new(size: usize, margin_bytes: usize) -> Pool {
+        Pool { size: size.into(), margin_bytes: margin_bytes.into(), ..Pool::default() }
     }
 
     #[inline]
@@ -68,8 +70,13 @@ impl Pool {
         self.size.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_size(&self, bytes: usize) {
-        self.size.store(bytes, Ordering::Relaxed);
+    fn margin_bytes(&self) -> usize {
+        self.margin_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_sizes(&self, size: usize, margin_bytes: usize) {
+        self.size.store(size, Ordering::Relaxed);
+        self.margin_bytes.store(margin_bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn waiters(&self) -> usize {

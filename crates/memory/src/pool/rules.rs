@@ -1,6 +1,7 @@
 //! When a reservation is granted. The first of these rules that applies decides:
 //!
-//! 1. [`Held::has_room`]: its pool and the process have room. Small reservations have some more.
+//! 1. [`Held::has_room`]: its pool and the process have room. Small reservations have some more,
+//!    and a share of the [margin](crate::margin).
 //! 2. [`Held::is_free`]: it is a short buffer, and the process is not crowded.
 //! 3. [`Held::overdraws`]: it is one of the few of its [`Class`] that may exceed the pool. Requests grow step by step,
 //!    and without this they would fill the pool with their first halves and wait for each other for ever.
@@ -16,8 +17,7 @@ use crate::{Account, Plan};
 /// The largest small reservation: a value of 1 MiB with its copies.
 pub const SMALL_BYTES_MAX: usize = 4 << 20;
 
-/// Small reservations may exceed the pool by this share of it. Each account may always have as much, which the
-/// margin of the process covers.
+/// Small reservations may exceed the pool by this share of it. Each account may have as much whatever the others hold.
 const SMALL_ONE_IN: usize = 4;
 
 /// The largest medium reservation is this share of the pool.
@@ -26,9 +26,6 @@ const MEDIUM_ONE_IN: usize = 8;
 /// So many of a class may overdraw the pool. Of the large ones, one may.
 const SMALL_OVERDRAFTS_MAX: usize = 8;
 const MEDIUM_OVERDRAFTS_MAX: usize = 2;
-
-/// Work of up to this share of its pool may borrow. The margin of the process is as large as that pool, and covers it.
-const BORROWED_ONE_IN: usize = 2;
 
 /// The size of a reservation. Each class has its own queues and overdrafts, so none waits behind a larger one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -127,8 +124,9 @@ impl Held {
         let (size, used) = (self.pool().size(), memory.pool_bytes(self.account));
         match class {
             Class::Small => {
-                memory.held_bytes(self.account) + more <= (size / SMALL_ONE_IN).max(SMALL_BYTES_MAX)
-                    || (used + more <= size + size / SMALL_ONE_IN
+                let (own, share) = (memory.held_bytes(self.account) + more, size / SMALL_ONE_IN);
+                own <= share.min(self.pool().margin_bytes()).max(SMALL_BYTES_MAX)
+                    || ((own <= share || used + more <= size + share)
                         && more + memory.unallocated_bytes() <= memory.plan().spare_bytes)
             }
             Class::Medium | Class::Large => {
@@ -153,7 +151,7 @@ impl Held {
         let of_others = memory.unallocated_bytes().saturating_sub(memory.room_bytes());
         self.account == Account::Work
             && memory.held_bytes(Account::Work) == 0
-            && more <= self.pool().size() / BORROWED_ONE_IN
+            && more <= self.pool().margin_bytes()
             && more + of_others <= plan.spare_bytes
     }
 

@@ -150,7 +150,15 @@ async fn the_small_reservations_of_a_process_without_spare_memory_fit_its_margin
     let all = [Account::Requests, Account::Replies, Account::Work].map(|account| {
         Vec::from_iter(std::iter::from_fn(|| memory.reserve(account, MB).now_or_never()))
     });
-    assert_eq!(all.map(|held| held.len()), [15; 3], "the margin has 60 MB");
+    assert_eq!(all.map(|held| held.len()), [7, 7, 15], "the margin has 60 MB");
+}
+
+#[tokio::test]
+async fn a_pool_that_unread_replies_have_made_large_gets_no_more_of_the_margin() {
+    let memory = memory();
+    let _unread = memory.charge(Account::Replies, 960 * MB);
+    let reserve = || memory.reserve(Account::Requests, MB).now_or_never();
+    assert_eq!(Vec::from_iter(std::iter::from_fn(reserve)).len(), 8, "the margin has 64 MB");
 }
 
 #[tokio::test]
@@ -158,7 +166,7 @@ async fn one_work_at_a_time_borrows_the_room_for_replies_if_the_process_has_grow
     let memory = memory();
     let _rooms = at_once(&memory, 60);
     let _data = fill(&memory);
-    assert_eq!(memory.reserve(Account::Work, 40 * MB).await.err(), Some(NoRoom));
+    assert_eq!(memory.reserve(Account::Work, 20 * MB).await.err(), Some(NoRoom));
     let first = memory.reserve(Account::Work, 10 * MB).await.unwrap();
     let mut second = pin!(memory.reserve(Account::Work, 10 * MB));
     assert!(timeout(2 * PATIENCE, &mut second).await.is_err());
