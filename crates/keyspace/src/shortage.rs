@@ -119,6 +119,14 @@ impl Keyspace {
         self.machine.reserve_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    /// Notes that so much of the growth since a machine became full does not count against the reserve.
+    pub fn exempt_from_reserve(&self, bytes: usize) {
+        let raise = |full_at: usize| (full_at < usize::MAX).then(|| full_at + bytes);
+        // It fails if no machine is full any more.
+        let _ =
+            self.machine.full_at_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, raise);
+    }
+
     /// What is left of the reserve; `None`: no machine is full.
     #[inline]
     pub fn reserve_bytes(&self) -> Option<usize> {

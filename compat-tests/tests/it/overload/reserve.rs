@@ -54,6 +54,25 @@ fn consumers_scripts_and_longer_names_end_at_the_reserve() {
 
 #[test]
 #[ignore = "cargo xtask test: root"]
+fn writes_that_were_under_way_when_it_became_full_leave_the_reserve_to_consumers() {
+    let mut testbed = Testbed::new(Machines::create(1, 1), 1);
+    testbed.form_with(4, "--single-redis --replicas 1 --set memory-limit=400mb");
+    let (mut consumer, job) = (testbed.machines.client(0), &"x".repeat(500_000));
+    consumer.call(&["XGROUP", "CREATE", "jobs", "workers", "0", "MKSTREAM"]);
+    std::thread::scope(|scope| {
+        for mut producer in (0..30).map(|_| testbed.machines.client(0)) {
+            let add = move |_| producer.call(&["XADD", "jobs", "*", "job", job]);
+            let refusal = move || (0..1_000).map(add).find(|reply| reply.is_error());
+            scope.spawn(move || expect_oom(&refusal().expect("500 MB do not fit")));
+        }
+    });
+    let read = consumer
+        .call(&Vec::from_iter("XREADGROUP GROUP workers c COUNT 1 STREAMS jobs >".split(' ')));
+    assert!(!read.is_error(), "{read}");
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
 fn they_do_across_shards_too() {
     for is_script in [false, true] {
         let mut testbed = Testbed::new(Machines::create(1, 1), 1);

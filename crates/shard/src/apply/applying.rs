@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base::long_work;
 use keyspace::entry::{EntryReader, GrowthLimits, Record, RecordReader};
-use keyspace::{Allowance, Call, Clock, KeyRef, PREFETCH_KEYS_MAX};
+use keyspace::{Allowance, Call, Clock, KeyRef, PREFETCH_KEYS_MAX, Shortage};
 use metrics::Meter;
 use metrics::stats::count;
 use parking_lot::MutexGuard;
@@ -17,7 +17,7 @@ use super::changes::Changes;
 use super::forwarded::Forwarded;
 use crate::client_events::ClientEvents;
 use crate::interpreter::{self, OnReply, ReadStore, Store, known_command, too_few};
-use crate::request::{Deliveries, Segment};
+use crate::request::{BeyondMemory, Deliveries, Segment};
 use crate::unreadable::of_entry;
 use crate::watch::Changed;
 
@@ -241,10 +241,16 @@ impl<'a> Applying<'a> {
                 self.run_blocking(request, response, meter)
             });
         }
-        let data = Some(&*self.machine.keyspace);
-        let memory = &self.machine.memory;
-        interpreter::run(self, data, (request, response), (meter, memory))
-            .map(|()| Disposition::Deliver)
+        let (keyspace, memory) = (&*self.machine.keyspace, &self.machine.memory);
+        // It was admitted before a machine became full. The reserve is for those who drain the queues.
+        let is_late = keyspace.is_memory_full()
+            && matches!(BeyondMemory::of(request, Shortage::Memory), BeyondMemory::All(_));
+        let bytes_before = is_late.then(|| keyspace.lasting_bytes());
+        interpreter::run(self, Some(keyspace), (request, response), (meter, memory))?;
+        if let Some(bytes) = bytes_before {
+            keyspace.exempt_from_reserve(keyspace.lasting_bytes().saturating_sub(bytes));
+        }
+        Ok(Disposition::Deliver)
     }
 }
 
