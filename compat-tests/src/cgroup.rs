@@ -11,6 +11,7 @@ const PERIOD_US: u64 = 100_000;
 pub struct Limit {
     process: u32,
     group: PathBuf,
+    file: &'static str,
     origin: PathBuf,
 }
 
@@ -30,8 +31,13 @@ impl Limit {
         Limit::impose(process, "memory", ["memory.limit_in_bytes", "memory.max"], bytes)
     }
 
+    /// Changes the limit to this value, in the unit of its file.
+    pub fn change(&self, value: u64) {
+        fs::write(self.group.join(self.file), value.to_string()).expect("the kernel accepts it");
+    }
+
     /// `files` has the name of the limit in each version.
-    fn impose(process: u32, controller: &str, files: [&str; 2], value: u64) -> Limit {
+    fn impose(process: u32, controller: &str, files: [&'static str; 2], value: u64) -> Limit {
         let version_1 = Path::new(ROOT).join(controller);
         let (root, listed, limit) = match version_1.join(files[0]).exists() {
             true => (version_1, controller, files[0]),
@@ -47,8 +53,12 @@ impl Limit {
         // In version 1 it stays within the limits of the test. In version 2 a group with processes can have no such
         // child.
         let parent = if listed.is_empty() { &root } else { &origin };
-        let imposed =
-            Limit { process, group: parent.join(format!("ringfort-test-{process}")), origin };
+        let imposed = Limit {
+            process,
+            group: parent.join(format!("ringfort-test-{process}")),
+            file: limit,
+            origin,
+        };
         fs::create_dir(&imposed.group)
             .and_then(|()| fs::write(imposed.group.join(limit), value.to_string()))
             .and_then(|()| fs::write(imposed.group.join("cgroup.procs"), process.to_string()))

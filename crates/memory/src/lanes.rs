@@ -136,7 +136,7 @@ mod tests {
 
     #[tokio::test]
     async fn brief_work_does_not_wait_for_searches() {
-        let (memory, mut senders) = (Memory::of_process(|| {}), Vec::new());
+        let (memory, mut senders) = (Memory::of_process(drop), Vec::new());
         while let Some(turn) = memory.turn(Lane::Search).now_or_never() {
             let (sender, receiver) = mpsc::channel::<()>();
             senders.push(sender);

@@ -40,6 +40,7 @@ pub use self::crowd::{FREE_ROOM_BYTES, UNCOUNTED_BYTES_MAX};
 pub use self::lanes::{Lane, Turn};
 pub use self::plan::{Backlog, Demand, Plan, advised_bytes};
 pub use self::pool::{Held, NoRoom, SMALL_BYTES_MAX};
+pub use self::release::Release;
 pub use self::system::Usage;
 
 use self::chunks::Chunks;
@@ -90,7 +91,7 @@ enum Source {
     System {
         system: System,
         trigger: ReleaseTrigger,
-        release_soon: fn(),
+        release: fn(Release),
     },
     /// A simulation or a test, in which the process uses only its data and what is charged.
     Model,
@@ -130,7 +131,7 @@ struct State {
     tenants: Vec<Weak<dyn Tenant>>,
     plan: Plan,
     measured_at: Option<Instant>,
-    /// The size of the data when the process last ran short of memory, for as long as it is.
+    /// The size of the data when the process last came close to its margin, for as long as it is.
     short_at_bytes: Option<usize>,
 }
 
@@ -142,13 +143,13 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// The memory of this process. `release_soon` asks its allocator to return freed memory, and must not wait.
-    pub fn of_process(release_soon: fn()) -> Memory {
-        Memory::of_system(System::find(), release_soon)
+    /// The memory of this process. `release` instructs its allocator after each measurement, and must not wait.
+    pub fn of_process(release: fn(Release)) -> Memory {
+        Memory::of_system(System::find(), release)
     }
 
-    fn of_system(system: System, release_soon: fn()) -> Memory {
-        let source = Source::System { system, trigger: ReleaseTrigger::new(), release_soon };
+    fn of_system(system: System, release: fn(Release)) -> Memory {
+        let source = Source::System { system, trigger: ReleaseTrigger::new(), release };
         let memory = Memory::new(source, Lanes::with_threads());
         memory.measure();
         memory
@@ -234,13 +235,9 @@ impl Memory {
         let held = self.all_held_bytes();
         let charged = held.saturating_sub(self.reserved_bytes());
         let usage = match &mut state.source {
-            Source::System { system, trigger, release_soon } => {
+            Source::System { system, .. } => {
                 state.measured_at = Some(Instant::now());
-                let usage = system.usage(state.configured_bytes);
-                if trigger.is_due(usage) {
-                    release_soon();
-                }
-                usage
+                system.usage(state.configured_bytes)
             }
             Source::Model => {
                 let used_bytes = charged + demands.iter().map(|it| it.bytes).sum::<usize>();
@@ -248,6 +245,12 @@ impl Memory {
             }
         };
         let plan = Plan::of(usage, &demands, charged, &mut state.short_at_bytes);
+        if let Source::System { trigger, release, .. } = &mut state.source {
+            let data_bytes = demands.iter().map(|it| it.bytes).sum();
+            let includes_gaps =
+                trigger.is_shrinking(usage, data_bytes, Instant::now()) || plan.needs_gaps_back;
+            release(Release { is_due: trigger.is_due(usage), includes_gaps });
+        }
         tracing::trace!(
             target: "ringfort_memory",
             resident = usage.own_bytes,

@@ -3,6 +3,9 @@
 //! A process without spare memory has to go on, so some users may take a share of it. The shares are all stated here,
 //! since they have to fit together. What they leave is for Raft, for small commands, and for what is allocated between
 //! two measurements.
+//!
+//! Busy clients keep a full process at its margin, with memory that they have freed a moment ago. What is too large for
+//! a share would then wait for as long as they go on. So the margin is also lent, while half of it is measured as free.
 
 /// The margin is this share of the limit, within these bounds.
 const LIMIT_ONE_IN: usize = 16;
@@ -19,7 +22,10 @@ const WORK_EIGHTHS: usize = 2;
 const _: () =
     assert!(3 * DATA_EIGHTHS + KEPT_EIGHTHS + 2 * CLIENT_ACCOUNT_EIGHTHS + WORK_EIGHTHS <= 8);
 
-/// See the module's documentation.
+/// The largest loan is this share of the margin.
+const LOAN_ONE_IN: usize = 4;
+
+/// The size of the margin of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Margin(usize);
 
@@ -47,8 +53,18 @@ impl Margin {
         self.0 / 8 * CLIENT_ACCOUNT_EIGHTHS
     }
 
-    /// For small work, or else for one that borrows.
+    /// For small work.
     pub(crate) fn for_work(self) -> usize {
         self.0 / 8 * WORK_EIGHTHS
+    }
+
+    /// The most that one reservation may borrow.
+    pub(crate) fn loan_bytes_max(self) -> usize {
+        self.0 / LOAN_ONE_IN
+    }
+
+    /// What a process with so much free memory can lend.
+    pub(crate) fn lendable_bytes(self, free_bytes: usize) -> usize {
+        free_bytes.saturating_sub(self.0 / 2)
     }
 }

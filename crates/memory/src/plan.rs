@@ -22,6 +22,9 @@ const RESERVE_BYTES_MAX: usize = 8 << 20;
 /// The replies that all replicas keep for other nodes may take this share of the spare memory.
 const KEPT_ONE_IN: usize = 2;
 
+/// Data without a fitting `maxmemory` come close to the limit when less than so many margins are free.
+const CLOSE_MARGINS: usize = 3;
+
 /// The tables of all replicas have this share.
 const TABLES_ONE_IN: usize = 16;
 
@@ -73,6 +76,8 @@ pub struct Plan {
     pub transient_bytes: usize,
     /// Less than the margin is free.
     pub is_short: bool,
+    /// Deleted values have to return their memory to the system, or the next ones might not fit.
+    pub(crate) needs_gaps_back: bool,
     /// By how much the data of each replica may grow, if all do; 0: the process is full.
     pub growth_bytes: usize,
     /// A replica with more [`Demand::shrunk_bytes`] has to make a checkpoint, or it would soon stop all growth.
@@ -112,12 +117,17 @@ impl Plan {
         let margin = Margin::of_limit(limit);
         let spare_bytes = usage.free_bytes.saturating_sub(margin.bytes());
         let is_short = spare_bytes == 0;
-        // Deleted keys leave room for new ones, though their memory seldom returns to the system.
-        *short_at_bytes = is_short.then(|| short_at_bytes.unwrap_or(data));
+        let left_by_data = usage.free_bytes.saturating_add(charged_bytes);
+        let is_near = is_short || left_by_data < margin.bytes() + margin.bytes() / 2;
+        *short_at_bytes = is_near.then(|| short_at_bytes.unwrap_or(data));
+        let promised = fitting + fitting / 32;
         let room = match *short_at_bytes {
-            Some(_) if usage.free_bytes < margin.bytes() / 2 => 0,
-            Some(bytes) => bytes.max(fitting + fitting / 32).saturating_sub(data),
             None => spare_bytes,
+            Some(_) if margin.lendable_bytes(usage.free_bytes) == 0 => 0,
+            // Values of other sizes do not fit into the gaps, and must not take the margin from the clients for good.
+            Some(_) if left_by_data < margin.bytes() => promised.saturating_sub(data),
+            // Deleted keys leave room for new ones, though the memory of small ones stays resident.
+            Some(bytes) => bytes.max(promised).saturating_sub(data),
         };
         // One replica alone has had its largest size before.
         let shrunk: usize = replicas.iter().filter(|_| count > 1).map(|it| it.shrunk_bytes).sum();
@@ -140,6 +150,8 @@ impl Plan {
             spare_bytes,
             transient_bytes: usage.own_bytes.saturating_sub(lasting + charged_bytes),
             is_short,
+            needs_gaps_back: is_near
+                || (fitting == 0 && usage.free_bytes < CLOSE_MARGINS * margin.bytes()),
             growth_bytes: room / count,
             shrunk_bytes_max: if is_replay_tight { slack / count } else { usize::MAX },
             replicas: count,
@@ -173,6 +185,16 @@ impl Plan {
     /// By how much the replicas together may exceed the sizes that their shards have had at one time.
     pub fn slack_bytes(&self) -> usize {
         self.usage.limit_bytes / REPLAY_ONE_IN
+    }
+
+    /// What is free beyond half of the margin.
+    pub(crate) fn lendable_bytes(&self) -> usize {
+        self.margin.lendable_bytes(self.usage.free_bytes)
+    }
+
+    /// Whether the process is about to run out of memory. A full one that is busy [is short](Plan::is_short) often.
+    pub fn is_critical(&self) -> bool {
+        self.lendable_bytes() == 0
     }
 
     /// Whether commands that add data have to be refused.
@@ -254,9 +276,20 @@ mod tests {
 
     #[test]
     fn deleted_keys_make_room_though_the_process_stays_as_large() {
-        let (usage, mut short_at) = (Usage::of_process(1024 * MB, 970 * MB), None);
+        let (usage, mut short_at) = (Usage::of_process(1024 * MB, 950 * MB), None);
         let mut is_full = |mb| Plan::of(usage, &[demand(mb, 0)], 0, &mut short_at).is_full();
         assert_eq!([700, 600, 700].map(&mut is_full), [true, false, true]);
+    }
+
+    #[test]
+    fn new_keys_do_not_take_the_margin_unless_maxmemory_has_promised_it() {
+        let is_full = |max_mb, charged_mb: usize| {
+            let usage = Usage::of_process(1024 * MB, 970 * MB);
+            let replicas = [demand(600, max_mb)];
+            Plan::of(usage, &replicas, charged_mb * MB, &mut Some(700 * MB)).is_full()
+        };
+        assert_eq!([is_full(0, 0), is_full(700, 0)], [true, false]);
+        assert!(!is_full(0, 20), "replies have taken it, which will leave");
     }
 
     #[test]

@@ -121,6 +121,8 @@ impl Connection {
     pub(super) fn note_execution(&mut self) {
         if let Some(held) = &mut self.held {
             held.set_resident((COPIES - 1) * self.dispatch.segment.request.bytes());
+            // One of them may block for ever.
+            held.end_loan();
         }
     }
 

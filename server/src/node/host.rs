@@ -121,7 +121,7 @@ impl Host {
             simulation: None,
             machine,
             log_threads,
-            memory: Arc::new(Memory::of_process(crate::process::resident::release_soon)),
+            memory: Arc::new(Memory::of_process(crate::process::resident::release)),
             serving: Mutex::default(),
             memory_watch: tokio::sync::Mutex::default(),
             hub: Hub::default(),

@@ -7,6 +7,7 @@
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use libmimalloc_sys as mi;
 
@@ -18,6 +19,37 @@ pub(crate) struct Allocator;
 
 /// For how many milliseconds mimalloc keeps free memory. The crate has no name for this option.
 const PURGE_DELAY: mi::mi_option_t = 15;
+
+/// The size of the blocks that can leave a gap. mimalloc keeps several of them in one of its pages, and returns that
+/// only when all are free. Smaller ones are defragmented instead.
+const GAP_BYTES: std::ops::RangeInclusive<usize> = (8 << 10) + 1..=512 << 10;
+
+static RELEASES_GAPS: AtomicBool = AtomicBool::new(false);
+
+/// Whether such blocks return their memory as they are freed. That costs a system call, and page faults at the next use.
+pub(super) fn release_gaps(is_on: bool) {
+    RELEASES_GAPS.store(is_on, Ordering::Relaxed);
+}
+
+/// Gives the system's pages that lie wholly within a block back to it.
+///
+/// # Safety
+/// The caller owns the block, and does not read it again.
+#[cold]
+#[cfg(target_os = "linux")]
+unsafe fn discard(block: *mut u8, bytes: usize) {
+    // SAFETY: this setting always exists.
+    let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) }.cast_unsigned() as usize;
+    // The allocator is about to write into its first bytes.
+    let start = (block.addr() + 1).next_multiple_of(page);
+    let len = ((block.addr() + bytes) / page * page).saturating_sub(start);
+    // SAFETY: the range is empty or within the block. If the call fails, the pages just stay resident.
+    unsafe { libc::madvise(block.with_addr(start).cast(), len, libc::MADV_DONTNEED) };
+}
+
+/// Only Linux tells a process its limit.
+#[cfg(not(target_os = "linux"))]
+unsafe fn discard(_: *mut u8, _: usize) {}
 
 /// Returns all free memory to the system, which takes long if that is gigabytes.
 pub(super) fn release() {
@@ -73,7 +105,11 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     #[inline]
-    unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        if GAP_BYTES.contains(&layout.size()) && RELEASES_GAPS.load(Ordering::Relaxed) {
+            // SAFETY: the caller gives the block up, and it has this size.
+            unsafe { discard(block, layout.size()) };
+        }
         // SAFETY: the caller got the block from this allocator.
         unsafe { mi::mi_free(block.cast()) }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::allocator;
 
-/// Interval of the checks, and the shortest one if [`release_soon`] asks for them.
+/// Interval of the checks, and the shortest one if [`release`] asks for them.
 const INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
@@ -48,9 +48,10 @@ pub fn keep_small() -> io::Result<()> {
     Ok(())
 }
 
-/// Lets that thread return freed memory now, instead of at the end of its interval.
-pub fn release_soon() {
-    THREAD.get().into_iter().for_each(Thread::unpark);
+/// Follows a measurement of the process. That thread may have to return freed memory before the end of its interval.
+pub fn release(release: memory::Release) {
+    allocator::release_gaps(release.includes_gaps);
+    THREAD.get().filter(|_| release.is_due).into_iter().for_each(Thread::unpark);
 }
 
 /// Call it with `false` before much is allocated.

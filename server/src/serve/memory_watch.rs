@@ -89,10 +89,11 @@ fn evict(nodes: &[Arc<Node>], clients_max: usize, memory: &Memory, plan: &Plan) 
     let (mut wanted, now_ms) = (if is_needed { plan.work_bytes } else { 0 }, unix_ms());
     let has_stalled = |bytes: usize, client: &Client| {
         // A subscriber cannot be slowed.
-        let is_urgent = plan.is_short || client.listens();
+        let is_urgent = plan.is_critical() || client.listens();
         let stalled_ms_min = if is_urgent { STALLED_WHEN_SHORT_MS_MIN } else { STALLED_MS_MIN };
         // The buffers of a proxy can hide for minutes that a client reads, so it is closed only if nothing else helps.
-        let is_spared = !is_urgent && is_reader(client) && !memory.waits_for_readers();
+        let is_spared =
+            !is_urgent && !plan.is_short && is_reader(client) && !memory.waits_for_readers();
         bytes >= STALLED_BYTES_MIN
             && !is_spared
             && client.buffers.stalled_ms(now_ms) >= stalled_ms_min

@@ -52,6 +52,21 @@ fn without_maxmemory_a_full_process_refuses_growth() {
 }
 
 #[test]
+fn values_that_are_deleted_here_and_there_make_room_for_those_of_another_size() {
+    let node = Standalone::start(&["memory-limit=256mb", "fsync=no"]);
+    let mut client = node.client();
+    let (count, larger) = (fill(&mut client), "x".repeat(MB));
+    for n in (0..count).filter(|n| n % 4 > 0) {
+        assert_eq!(client.call(&["DEL", &n.to_string()]).integer(), 1);
+    }
+    for n in 0..count * 100_000 / 2 / MB {
+        wait::until_true("room for a larger value", LIMIT, || {
+            !client.call(&["SET", &format!("larger:{n}"), &larger]).is_error()
+        });
+    }
+}
+
+#[test]
 #[ignore = "cargo xtask test: root"]
 fn the_limit_of_its_cgroup_counts_without_a_setting() {
     let node = Standalone::start(&[]);

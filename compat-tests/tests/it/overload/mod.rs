@@ -5,6 +5,7 @@ mod crowds;
 mod full;
 mod long_replies;
 mod machines;
+mod margin;
 mod reserve;
 mod scripts;
 mod searches;

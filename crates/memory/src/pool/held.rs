@@ -18,6 +18,8 @@ pub struct Held {
     pub(super) expected_bytes: usize,
     /// It may exceed its pool as one of the few of this class.
     pub(super) overdraft: Option<Class>,
+    /// It has the one loan of its account.
+    pub(super) has_loan: bool,
     /// So much of a reservation is known to be allocated.
     resident_bytes: usize,
     is_buffer: bool,
@@ -32,6 +34,7 @@ impl Held {
             is_reserved: true,
             expected_bytes: 0,
             overdraft: None,
+            has_loan: false,
             resident_bytes: 0,
             is_buffer: false,
         }
@@ -55,10 +58,10 @@ impl Held {
         self.expected_bytes = bytes;
     }
 
-    /// Whether others may be waiting for it to shrink, since only a few can exceed the pool.
+    /// Whether others may be waiting for it to shrink, since only a few can exceed the pool or borrow.
     #[inline]
     pub fn is_overdraft(&self) -> bool {
-        self.overdraft.is_some()
+        self.overdraft.is_some() || self.has_loan
     }
 
     /// How much it is.
@@ -111,16 +114,25 @@ impl Held {
             if bytes <= SMALL_BYTES_MAX || self.overdraft != Some(Class::Large) {
                 self.end_overdraft();
             }
+            self.end_loan();
             self.memory.pool(self.account).note_release();
         } else if memory.all_held_bytes() > memory.measure_at_bytes.load(Ordering::Relaxed) {
             memory.measure();
         }
     }
 
+    /// Lets the next one borrow from the margin, since measurements now see most of this one.
+    #[inline]
+    pub fn end_loan(&mut self) {
+        if std::mem::take(&mut self.has_loan) {
+            self.line().loan_bytes.store(0, Ordering::SeqCst);
+            self.pool().note_release();
+        }
+    }
+
     pub(super) fn end_overdraft(&mut self) {
         let Some(class) = self.overdraft.take() else { return };
-        let (pool, line) =
-            (self.memory.pool(self.account), &self.memory.lines[self.account as usize]);
+        let (pool, line) = (self.pool(), self.line());
         line.overdrafts.fetch_sub((class == Class::Large).into(), Ordering::SeqCst);
         pool.overdrafts[class as usize].fetch_sub(1, Ordering::SeqCst);
         pool.ended_overdrafts.fetch_add(1, Ordering::Relaxed);

@@ -110,8 +110,11 @@ impl Pool {
 /// The waiters of one account. They never queue behind those of another.
 #[derive(Default)]
 pub(crate) struct Line {
-    /// Indexed by a reservation's [`Class`], and then by whether it grows. Only the holder of one asks for room.
-    queues: [[Mutex<()>; 2]; Class::COUNT],
+    /// Indexed by a reservation's [`Class`], by whether it is a lesser one of that, and by whether it grows. Only the
+    /// holder of one asks for room.
+    queues: [[[Mutex<()>; 2]; 2]; Class::COUNT],
+    /// The size of its one reservation that borrows from the [margin](crate::margin); 0: none does.
+    loan_bytes: AtomicUsize,
     /// Its part of the large overdrafts of its pool.
     overdrafts: AtomicUsize,
 }
@@ -166,7 +169,9 @@ impl Memory {
         let mut held = Held::none(self, account);
         if bytes > SMALL_BYTES_MAX {
             let (plan, claim) = (self.plan(), &self.pool(account).claim);
-            if bytes > plan.spare_bytes.saturating_sub(self.unallocated_bytes()) {
+            let may_borrow = bytes <= plan.margin.loan_bytes_max()
+                && bytes + self.imminent_bytes() <= plan.lendable_bytes();
+            if !may_borrow && bytes > plan.spare_bytes.saturating_sub(self.unallocated_bytes()) {
                 if bytes <= self.obtainable(&plan, 0) {
                     *claim.lock() = Some((bytes, Instant::now()));
                 }
@@ -212,7 +217,7 @@ impl Memory {
 
     /// The most that a reservation could get when all others have ended.
     pub fn obtainable_bytes(&self) -> usize {
-        self.obtainable(&self.plan(), 0).max(SMALL_BYTES_MAX)
+        self.obtainable_with_loan(&self.plan(), 0).max(SMALL_BYTES_MAX)
     }
 
     /// What the process is expected to free within seconds, beside that.
@@ -248,6 +253,12 @@ impl Memory {
     fn obtainable(&self, plan: &Plan, own_bytes: usize) -> usize {
         // Reservations are partly resident, and may be counted twice here.
         plan.spare_bytes + self.all_held_bytes().saturating_sub(own_bytes)
+    }
+
+    /// The same for one that may borrow.
+    fn obtainable_with_loan(&self, plan: &Plan, own_bytes: usize) -> usize {
+        let lendable = plan.lendable_bytes() + self.all_held_bytes().saturating_sub(own_bytes);
+        self.obtainable(plan, own_bytes).max(lendable.min(plan.margin.loan_bytes_max()))
     }
 
     fn pool(&self, account: Account) -> &Pool {

@@ -6,11 +6,11 @@
 //! 3. [`Held::overdraws`]: it is one of the few of its [`Class`] that may exceed the pool. Requests grow step by step,
 //!    and without this they would fill the pool with their first halves and wait for each other for ever.
 //! 4. It is starved, and the process has more memory than it was advised to.
-//! 5. [`Held::borrows`]: it is starved work, and lacks only the room for replies, which may be waiting for it.
+//! 5. [`Held::borrows`]: it has a moderate size, and gets its account's one loan from the margin.
 
 use std::sync::atomic::Ordering;
 
-use super::{Held, Pool};
+use super::{Held, Line, Pool};
 use crate::crowd::BUFFER_BYTES_MAX;
 use crate::{Account, Plan};
 
@@ -19,6 +19,9 @@ pub const SMALL_BYTES_MAX: usize = 4 << 20;
 
 /// Small reservations may exceed the pool by this share of it. Each account may have as much whatever the others hold.
 const SMALL_ONE_IN: usize = 4;
+
+/// Small reservations of up to this size have their own queues.
+const LESSER_SMALL_BYTES_MAX: usize = 512 << 10;
 
 /// The largest medium reservation is this share of the pool.
 const MEDIUM_ONE_IN: usize = 8;
@@ -52,6 +55,23 @@ pub(super) struct Waited {
 impl Held {
     pub(super) fn pool(&self) -> &Pool {
         self.memory.pool(self.account)
+    }
+
+    pub(super) fn line(&self) -> &Line {
+        &self.memory.lines[self.account as usize]
+    }
+
+    /// Whether it may pass the larger ones of its class, while it grows to so many bytes.
+    pub(super) fn is_lesser(&self, bytes: usize, class: Class) -> bool {
+        match class {
+            Class::Small => bytes <= LESSER_SMALL_BYTES_MAX,
+            Class::Medium | Class::Large => self.may_borrow(bytes, &self.memory.last_plan()),
+        }
+    }
+
+    /// Whether its size allows a loan.
+    pub(super) fn may_borrow(&self, bytes: usize, plan: &Plan) -> bool {
+        bytes.max(self.expected_bytes) <= plan.margin.loan_bytes_max()
     }
 
     /// Its class while it grows to so many bytes.
@@ -92,7 +112,7 @@ impl Held {
                 && self.account != Account::Work
                 && more <= free
                 && self.memory.pool_bytes(self.account) + more <= plan.clients_bytes_max)
-            || (waited.is_starved && self.borrows(more, plan));
+            || self.borrows(bytes, plan);
         if is_granted {
             self.resize(bytes);
         }
@@ -144,19 +164,39 @@ impl Held {
         if is_further { self.memory.work.size().min(others + bytes) } else { 0 }
     }
 
-    /// Whether it is the only work, and fits if the room for replies does not count. The process may have grown since
-    /// that was reserved.
-    fn borrows(&self, more: usize, plan: &Plan) -> bool {
-        let memory = &self.memory;
-        let of_others = memory.unallocated_bytes().saturating_sub(memory.room_bytes());
-        self.account == Account::Work
-            && memory.held_bytes(Account::Work) == 0
-            && more <= self.pool().margin_bytes()
-            && more + of_others <= plan.spare_bytes
+    /// Whether it has or gets the loan for so many bytes in all. Other reservations do not count: they were granted
+    /// outside of the margin, and their holders may be waiting for this one.
+    fn borrows(&mut self, bytes: usize, plan: &Plan) -> bool {
+        let (memory, all) = (&self.memory, bytes.max(self.expected_bytes));
+        let loan_of =
+            |account: Account| memory.lines[account as usize].loan_bytes.load(Ordering::SeqCst);
+        let other_loans = match self.account {
+            Account::Requests => loan_of(Account::Replies) + loan_of(Account::Work),
+            Account::Replies => loan_of(Account::Requests) + loan_of(Account::Work),
+            // The others wait for it.
+            Account::Work | Account::Names => 0,
+        };
+        // One loan after the other would fill the margin with replies that nobody reads. Short ones may still
+        // have a little of it, or they would wait for as long as long ones are read slowly.
+        let waits_for_readers = self.account == Account::Replies
+            && (all > LESSER_SMALL_BYTES_MAX
+                || plan.lendable_bytes() < plan.margin.loan_bytes_max())
+            && memory.charged_bytes(Account::Replies) > self.pool().size() / SMALL_ONE_IN;
+        let take = |lent| (lent == 0 || self.has_loan).then_some(all);
+        let is_granted = self.may_borrow(bytes, plan)
+            && !waits_for_readers
+            && all - self.resident() + other_loans <= plan.lendable_bytes()
+            && self
+                .line()
+                .loan_bytes
+                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, take)
+                .is_ok();
+        self.has_loan |= is_granted;
+        is_granted
     }
 
     /// Such a buffer needs a reservation only in a crowd, which may have ended while it waited.
-    fn is_free(&self, bytes: usize) -> bool {
+    pub(super) fn is_free(&self, bytes: usize) -> bool {
         bytes <= BUFFER_BYTES_MAX && self.account != Account::Work && !self.memory.is_crowded()
     }
 
@@ -216,8 +256,7 @@ impl Held {
         let has_joined = count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).is_ok();
         if has_joined {
             self.end_overdraft();
-            let line = &self.memory.lines[self.account as usize];
-            line.overdrafts.fetch_add((class == Class::Large).into(), Ordering::SeqCst);
+            self.line().overdrafts.fetch_add((class == Class::Large).into(), Ordering::SeqCst);
             self.overdraft = Some(class);
         }
         has_joined

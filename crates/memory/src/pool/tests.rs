@@ -80,6 +80,7 @@ async fn a_short_reply_waits_only_until_the_crowd_has_left() {
     let _stalled = at_once(&memory, 700);
     let crowd: Vec<Held> =
         (0..5_000).map(|_| memory.nothing(Account::Replies).into_buffer()).collect();
+    let _loan = at_once(&memory, 1);
     let mut short = pin!(memory.reserve(Account::Replies, 30_000));
     assert!(poll!(&mut short).is_pending());
     drop(crowd);
@@ -139,7 +140,7 @@ async fn the_room_for_replies_leaves_memory_for_the_work_that_fills_it() {
     let reserve = |account| memory.reserve(account, 10 * MB).now_or_never();
     let rooms = Vec::from_iter(std::iter::from_fn(|| reserve(Account::Replies)));
     let work = Vec::from_iter(std::iter::from_fn(|| reserve(Account::Work)));
-    assert_eq!((rooms.len(), work.len()), (3, 3));
+    assert_eq!((rooms.len(), work.len()), (3 + 1, 3), "one room is a loan");
 }
 
 #[tokio::test]
@@ -150,7 +151,7 @@ async fn the_small_reservations_of_a_process_without_spare_memory_fit_its_margin
     let all = [Account::Requests, Account::Replies, Account::Work].map(|account| {
         Vec::from_iter(std::iter::from_fn(|| memory.reserve(account, MB).now_or_never()))
     });
-    assert_eq!(all.map(|held| held.len()), [7, 7, 15], "the margin has 60 MB");
+    assert_eq!(all.map(|held| held.len()), [8, 8, 16], "shares of 60 MB, and a loan each");
 }
 
 #[tokio::test]
@@ -158,20 +159,98 @@ async fn a_pool_that_unread_replies_have_made_large_gets_no_more_of_the_margin()
     let memory = memory();
     let _unread = memory.charge(Account::Replies, 960 * MB);
     let reserve = || memory.reserve(Account::Requests, MB).now_or_never();
-    assert_eq!(Vec::from_iter(std::iter::from_fn(reserve)).len(), 8, "the margin has 64 MB");
+    assert_eq!(
+        Vec::from_iter(std::iter::from_fn(reserve)).len(),
+        8 + 1,
+        "a share of 64 MB, and a loan"
+    );
 }
 
 #[tokio::test]
-async fn one_work_at_a_time_borrows_the_room_for_replies_if_the_process_has_grown() {
+async fn one_reservation_of_each_account_at_a_time_borrows_from_the_margin() {
     let memory = memory();
     let _rooms = at_once(&memory, 60);
     let _data = fill(&memory);
     assert_eq!(memory.reserve(Account::Work, 20 * MB).await.err(), Some(NoRoom));
-    let first = memory.reserve(Account::Work, 10 * MB).await.unwrap();
-    let mut second = pin!(memory.reserve(Account::Work, 10 * MB));
-    assert!(timeout(2 * PATIENCE, &mut second).await.is_err());
-    drop(first);
-    assert!(second.await.is_ok());
+    for account in [Account::Requests, Account::Replies, Account::Work] {
+        let first = memory.reserve(account, 10 * MB).now_or_never().unwrap().unwrap();
+        let mut second = pin!(memory.reserve(account, 10 * MB));
+        assert!(timeout(2 * PATIENCE, &mut second).await.is_err());
+        drop(first);
+        assert!(second.await.is_ok());
+    }
+    assert!(memory.reserve_now(Account::Requests, 10 * MB).is_ok());
+}
+
+#[tokio::test]
+async fn loans_leave_half_of_the_margin_and_do_not_add_to_unread_replies() {
+    let memory = memory();
+    let _data = fill(&memory);
+    let borrows = |account| memory.reserve(account, 10 * MB).now_or_never().is_some();
+    memory.set_limit(935 * MB);
+    assert!(!borrows(Account::Requests), "35 MB are free, and the margin has 58");
+    assert!(memory.reserve_now(Account::Requests, 10 * MB).is_err());
+    memory.set_limit(980 * MB);
+    let _unread = memory.charge(Account::Replies, 20 * MB);
+    assert!(borrows(Account::Requests) && !borrows(Account::Replies));
+    assert!(memory.reserve(Account::Replies, 300_000).now_or_never().is_some());
+}
+
+#[tokio::test]
+async fn an_upload_that_is_too_long_for_a_loan_does_not_wait_for_one() {
+    let memory = memory();
+    let _data = fill(&memory);
+    memory.set_limit(960 * MB);
+    let mut held = memory.nothing(Account::Requests);
+    held.expect(45 * MB);
+    assert_eq!(timeout(SILENCE_MAX / 2, held.grow(MB)).await, Ok(Err(NoRoom)));
+}
+
+#[tokio::test]
+async fn half_read_requests_end_in_a_process_without_spare_memory() {
+    let memory = memory();
+    let _data = fill(&memory);
+    let begin = |_| {
+        let mut held = memory.nothing(Account::Requests).into_buffer();
+        held.expect(6 * MB);
+        held.grow(2 * MB).now_or_never().unwrap().unwrap();
+        held
+    };
+    let begun = Vec::from_iter((0..12).map(begin));
+    memory.set_limit(960 * MB);
+    let finish = |mut held: Held| async move {
+        for mb in 3..=6 {
+            held.grow(mb * MB).await?;
+            tokio::task::yield_now().await;
+        }
+        Ok::<(), NoRoom>(())
+    };
+    let finished = futures::future::join_all(begun.into_iter().map(finish));
+    assert_eq!(timeout(SILENCE_MAX / 2, finished).await.unwrap(), [Ok(()); 12]);
+}
+
+#[tokio::test]
+async fn a_reply_does_not_wait_behind_much_longer_ones() {
+    let memory = memory();
+    let mut unread = memory.charge(Account::Replies, 960 * MB);
+    let mut long = pin!(memory.reserve(Account::Replies, 4 * MB));
+    assert!(timeout(2 * PATIENCE, &mut long).await.is_err());
+    assert!(memory.reserve(Account::Replies, 45_000).now_or_never().is_some());
+    let _loan = memory.reserve(Account::Replies, 300_000).now_or_never().unwrap();
+    unread.resize(599 * MB);
+    memory.measure();
+    assert!(poll!(&mut long).is_pending());
+    assert!(memory.reserve(Account::Replies, 300_000).now_or_never().is_some());
+}
+
+#[tokio::test]
+async fn a_moderate_reply_does_not_wait_behind_one_that_is_too_long_for_a_loan() {
+    let memory = memory();
+    let _rooms = at_once(&memory, 60);
+    let _data = fill(&memory);
+    let mut long = pin!(memory.reserve(Account::Replies, 22 * MB));
+    assert!(poll!(&mut long).is_pending());
+    at_once(&memory, 5);
 }
 
 #[tokio::test]
@@ -194,7 +273,7 @@ async fn a_process_that_is_larger_than_its_data_gets_time_to_shrink() {
     };
     std::fs::create_dir_all(&folder).unwrap();
     set_size(800);
-    let memory = Arc::new(Memory::of_system(System::below(root.path().into()), || {}));
+    let memory = Arc::new(Memory::of_system(System::below(root.path().into()), drop));
     memory.set_limit(1024 * MB);
     let began = Instant::now();
     assert!(memory.reserve(Account::Replies, 300 * MB).await.is_err());

@@ -1,4 +1,4 @@
-//! Waiting for a reservation, in the order of arrival within its class.
+//! Waiting for a reservation, in the order of arrival among those of a similar size.
 //!
 //! It is refused if it could never fit, if only others that wait have the memory it needs, or if the accounts have
 //! stood still for [`SILENCE_MAX`] and the process does not have the memory. If the process is just larger than usual,
@@ -58,7 +58,8 @@ impl Held {
     pub async fn grow(&mut self, bytes: usize) -> Result<(), NoRoom> {
         let (memory, class) = (self.memory.clone(), self.class(bytes));
         let (pool, is_small) = (memory.pool(self.account), class == Class::Small);
-        let may_pass = pool.waiters() == 0 || (is_small && !pool.is_starved());
+        let may_pass =
+            pool.waiters() == 0 || (is_small && (!pool.is_starved() || self.is_free(bytes)));
         if bytes <= self.bytes || (may_pass && self.take_room(bytes, class)) {
             return Ok(());
         }
@@ -66,8 +67,9 @@ impl Held {
         let _keeps = Counted::as_many(&memory.waiting_bytes, self.bytes);
         let _pauses = Counted::as_many(&memory.imminent_bytes, self.imminent().wrapping_neg());
         let grows = self.bytes > if is_small { 0 } else { SMALL_BYTES_MAX };
-        let queue = &memory.lines[self.account as usize].queues[class as usize][usize::from(grows)];
-        let _first = match self.overdraft >= Some(class) {
+        let queues = &memory.lines[self.account as usize].queues[class as usize];
+        let queue = &queues[usize::from(self.is_lesser(bytes, class))][usize::from(grows)];
+        let _first = match self.overdraft >= Some(class) || self.has_loan {
             true => None,
             false => Some(queue.lock().await),
         };
@@ -153,13 +155,16 @@ impl Held {
     /// What it would still lack if all others released their memory. Those who wait release nothing, so one of them
     /// has to give way: the one that overdraws the pool, if any does.
     fn missing_bytes(&self, bytes: usize, plan: &Plan) -> usize {
-        let memory = &self.memory;
+        let (memory, unallocated) = (&self.memory, bytes - self.resident());
+        if self.may_borrow(bytes, plan) {
+            return unallocated.saturating_sub(memory.obtainable_with_loan(plan, self.bytes));
+        }
         let wanted = bytes - self.bytes + memory.reserved_bytes().saturating_sub(self.resident());
         let waiting = memory.waiting_bytes.load(Ordering::SeqCst);
         // A reservation that is resident frees its memory twice.
         let releasable = memory.all_held_bytes().saturating_sub(waiting).saturating_mul(2);
         let beside_waiters = wanted.saturating_sub(plan.spare_bytes.saturating_add(releasable));
-        let alone = (bytes - self.resident()).saturating_sub(memory.obtainable(plan, self.bytes));
+        let alone = unallocated.saturating_sub(memory.obtainable(plan, self.bytes));
         let gives_way = self.bytes > SMALL_BYTES_MAX
             && (self.overdraft == Some(Class::Large) || !self.pool().is_overdrawn());
         if gives_way { alone.max(beside_waiters) } else { alone }
