@@ -17,7 +17,7 @@ use super::changes::Changes;
 use super::forwarded::Forwarded;
 use crate::client_events::ClientEvents;
 use crate::interpreter::{self, OnReply, ReadStore, Store, known_command, too_few};
-use crate::request::{BeyondMemory, Deliveries, Segment};
+use crate::request::{Deliveries, Segment};
 use crate::unreadable::of_entry;
 use crate::watch::Changed;
 
@@ -241,16 +241,10 @@ impl<'a> Applying<'a> {
                 self.run_blocking(request, response, meter)
             });
         }
-        let (keyspace, memory) = (&*self.machine.keyspace, &self.machine.memory);
-        // It was admitted before a machine became full. The reserve is for those who drain the queues.
-        let is_late = keyspace.is_memory_full()
-            && matches!(BeyondMemory::of(request, Shortage::Memory), BeyondMemory::All(_));
-        let bytes_before = is_late.then(|| keyspace.lasting_bytes());
-        interpreter::run(self, Some(keyspace), (request, response), (meter, memory))?;
-        if let Some(bytes) = bytes_before {
-            keyspace.exempt_from_reserve(keyspace.lasting_bytes().saturating_sub(bytes));
-        }
-        Ok(Disposition::Deliver)
+        let data = Some(&*self.machine.keyspace);
+        let memory = &self.machine.memory;
+        interpreter::run(self, data, (request, response), (meter, memory))
+            .map(|()| Disposition::Deliver)
     }
 }
 
@@ -280,7 +274,15 @@ impl<'a> Store<'a> for Applying<'a> {
     #[inline]
     fn write(&mut self, calls: &[Call<'_>], reply: OnReply<'_>) -> Result<(), Unreadable> {
         self.commands += calls.len() as u64;
+        let keyspace = &self.machine.keyspace;
+        // It was admitted before a machine became full. The reserve is for those who drain the queues.
+        let is_late = keyspace.is_memory_full()
+            && calls.iter().any(|call| Shortage::Memory.refuses(call.command.spec.flags));
+        let bytes_before = is_late.then(|| keyspace.lasting_bytes());
         self.run(calls, reply);
+        if let Some(bytes) = bytes_before {
+            keyspace.exempt_from_reserve(keyspace.lasting_bytes().saturating_sub(bytes));
+        }
         Ok(())
     }
 
