@@ -119,7 +119,9 @@ impl Plan {
         let is_short = spare_bytes == 0;
         let left_by_data = usage.free_bytes.saturating_add(charged_bytes);
         let is_near = is_short || left_by_data < margin.bytes() + margin.bytes() / 2;
-        *short_at_bytes = is_near.then(|| short_at_bytes.unwrap_or(data));
+        // A full process stays so when it only returns what it has just freed, or nobody would see its warning.
+        let stays_near = is_near || left_by_data < 2 * margin.bytes() + margin.bytes() / 2;
+        *short_at_bytes = short_at_bytes.filter(|_| stays_near).or(is_near.then_some(data));
         let promised = fitting + fitting / 32;
         let room = match *short_at_bytes {
             None => spare_bytes,
@@ -279,6 +281,16 @@ mod tests {
         let (usage, mut short_at) = (Usage::of_process(1024 * MB, 950 * MB), None);
         let mut is_full = |mb| Plan::of(usage, &[demand(mb, 0)], 0, &mut short_at).is_full();
         assert_eq!([700, 600, 700].map(&mut is_full), [true, false, true]);
+    }
+
+    #[test]
+    fn a_full_process_stays_so_until_it_has_returned_a_margin() {
+        let mut short_at = None;
+        let is_full = |used_mb| {
+            let usage = Usage::of_process(1024 * MB, used_mb * MB);
+            Plan::of(usage, &[demand(700, 0)], 0, &mut short_at).is_full()
+        };
+        assert_eq!([900, 930, 900, 860].map(is_full), [false, true, true, false]);
     }
 
     #[test]
