@@ -26,7 +26,7 @@ const GAP_BYTES: std::ops::RangeInclusive<usize> = (8 << 10) + 1..=512 << 10;
 
 static RELEASES_GAPS: AtomicBool = AtomicBool::new(false);
 
-/// Whether such blocks return their memory as they are freed. That costs a system call, and page faults at the next use.
+/// Whether such blocks return their memory as they are freed. That costs a system call, and later page faults.
 pub(super) fn release_gaps(is_on: bool) {
     RELEASES_GAPS.store(is_on, Ordering::Relaxed);
 }
