@@ -3,6 +3,7 @@
 
 mod sessions;
 mod silence;
+mod small_first;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use self::sessions::{Sessions, Watched};
 use self::silence::Silence;
+use self::small_first::SmallFirst;
 use crate::links::REQUESTS_MAX;
 use crate::long_messages::{self, ArrivingRequests, Interleaved, Sent};
 use crate::router::Router;
@@ -67,7 +69,8 @@ impl Forward for ForwardService {
             return Err(Status::unavailable("the shard's feature level is too low"));
         }
         let (responses, outgoing) = Interleaved::channel(RESPONSES_MAX);
-        base::spawn(serve(router.clone(), caller.node, request.into_inner(), responses));
+        let requests = SmallFirst::new(request.into_inner());
+        base::spawn(serve(router.clone(), caller.node, requests, responses));
         Ok(Response::new(Box::pin(outgoing.map(Ok))))
     }
 
@@ -178,7 +181,7 @@ fn stopping() -> Status {
 async fn serve(
     router: Arc<Router>,
     caller: NodeId,
-    mut requests: Streaming<ExecuteRequest>,
+    mut requests: SmallFirst<Streaming<ExecuteRequest>>,
     responses: mpsc::Sender<Sent<ExecuteResponse>>,
 ) {
     let (shared, mut work_bytes) = (Arc::<Requests>::default(), 0);
@@ -216,10 +219,10 @@ async fn serve(
                 router.shard.return_blocked(&sessions.tickets.values().map(|ticket| ticket.id).collect());
                 None
             }
-            request = requests.message(), if in_flight.len() < REQUESTS_MAX => {
+            request = requests.next(), if in_flight.len() < REQUESTS_MAX => {
                 // A broken stream ends like a finished one: the sender decides what its requests'
                 // outcomes are.
-                let Ok(Some(mut request)) = request else { return };
+                let Some(Ok(mut request)) = request else { return };
                 work_bytes += READ_WEIGHT * request.reads.len();
                 if request.whole_bytes > 0 {
                     // A sender that gets no keepalives takes this node for stalled.
