@@ -50,7 +50,7 @@ const fn holding(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 37] = [
+pub const CASES: [Case; 40] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -106,6 +106,13 @@ pub const CASES: [Case; 37] = [
         new_groups,
     ),
     case("places", "60 slow readers GEORADIUS 10 MB", places),
+    case("indentations", "12 slow readers JSON.GET 400 KB, indented to 42 MB", indentations),
+    case("comparisons", "12 clients ask for the LCS of two strings of 8 KB", |load| {
+        comparisons(load, false)
+    }),
+    holding(case("multi-comparisons", "they do so in MULTI, after a write", |load| {
+        comparisons(load, true)
+    })),
     case("flood", "50 clients SET 100 KB 200 times", flood),
     case("half-sent", "20 clients send half of a value of 50 MB", half_sent),
     case("last-pages", "12 clients search for the last 10 of 20,000 documents", last_pages),
@@ -362,6 +369,31 @@ fn places(load: &Load) {
         assert_eq!(client.success().bytes / size, 100);
     });
     load.ports.connect(0).call(&["DEL", "places"]);
+}
+
+fn indentations(load: &Load) {
+    let elements = load.scaled(100_000);
+    let document = format!("[{}]", vec!["[1]"; elements].join(","));
+    load.ports.connect(0).call(&["JSON.SET", "nested", "$", &document]);
+    load.clients(12, |client, number| {
+        client.send(&["JSON.GET", "nested", "INDENT", &" ".repeat(54 + number), "$"]);
+        load.dawdle();
+        assert_eq!(client.success().bytes / elements, 7 * (54 + number) + 4);
+    });
+}
+
+fn comparisons(load: &Load, are_among_writes: bool) {
+    let (first, second) = ("ab".repeat(4000), "ba".repeat(4000));
+    load.ports.connect(0).call(&["MSET", "{text}1", &first, "{text}2", &second]);
+    load.clients(load.scaled(12), |client, _| {
+        let compare = ["LCS", "{text}1", "{text}2"];
+        if are_among_writes {
+            client.send_all([&["MULTI"][..], &["SET", "{text}3", "1"], &compare]);
+            (0..3).for_each(|_| drop(client.success()));
+        }
+        let reply = client.call(if are_among_writes { &["EXEC"][..] } else { &compare });
+        assert_eq!(reply.bytes, 7999);
+    });
 }
 
 fn flood(load: &Load) {

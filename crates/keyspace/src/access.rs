@@ -96,6 +96,13 @@ impl<'a> View<'a> {
         self.budget.begin(budget::WORK_MAX);
     }
 
+    /// Gives the next reads a room.
+    #[inline]
+    pub(crate) fn keep_within(&mut self, taken: Taken<'a>) {
+        taken.room.into_iter().for_each(|room| self.budget.keep_within(room));
+        self.taken = taken;
+    }
+
     /// What the command may cost.
     pub(crate) fn budget(&self) -> &Budget {
         &self.budget

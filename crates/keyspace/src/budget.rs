@@ -15,6 +15,8 @@
 //! Even one result can be more than a machine has left. So an entry also has a *ceiling* for the growth of the data,
 //! and a handler spends the memory of what it builds from what is left below that. These charges are a format of
 //! level 5.
+//!
+//! A client's read also takes what it spends from its [`Room`], and runs again if that has too little time or memory.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -24,10 +26,12 @@ use resp::Reply;
 
 use crate::entry::GrowthLimits;
 use crate::keyspace::Keyspace;
+use crate::room::{Lack, Room};
 use crate::shortage::Shortage;
 
 /// Bytes that a command may make out of nothing. It may hold them three times: as a value, as a reply, and encoded.
 pub(crate) const BYTES_MAX: usize = 128 << 20;
+const COPIES: usize = 3;
 
 /// Steps of a command, each of a few nanoseconds: a second or two.
 pub(crate) const WORK_MAX: u64 = 1 << 28;
@@ -37,6 +41,9 @@ const ENTRY_WORK_MAX: u64 = 2 * WORK_MAX;
 
 /// Steps that a command always has, so that other clients in the same entry are not refused for ordinary commands.
 const WORK_MIN: u64 = 1 << 16;
+
+/// Raft's thread hands its other tasks over after so many steps, which take some ten milliseconds.
+const LONG_STEPS: u64 = 1 << 22;
 
 /// What a member of a large set, sorted set or hash takes beside its text, with its share of the table.
 pub(crate) const SET_MEMBER_BYTES: usize = 32;
@@ -87,6 +94,13 @@ pub(crate) struct Budget {
     /// What is left below the ceiling.
     headroom: Cell<usize>,
     is_exceeded: Cell<bool>,
+    /// Beyond so many steps, a read lacks time if its room limits that. Other work hands its thread over.
+    brief_steps: Cell<u64>,
+    has_time_limit: bool,
+    /// The memory of a read's room, and what the command has taken of it.
+    room_bytes: usize,
+    taken_bytes: Cell<usize>,
+    lack: Cell<Option<Lack>>,
 }
 
 impl Budget {
@@ -98,13 +112,44 @@ impl Budget {
             bytes: Cell::new(0),
             headroom: Cell::new(usize::MAX),
             is_exceeded: Cell::new(false),
+            brief_steps: Cell::new(LONG_STEPS),
+            has_time_limit: false,
+            room_bytes: usize::MAX,
+            taken_bytes: Cell::new(0),
+            lack: Cell::new(None),
         }
+    }
+
+    /// Keeps the next reads within a room.
+    #[inline]
+    pub(crate) fn keep_within(&mut self, room: &Room) {
+        (self.room_bytes, self.has_time_limit) = (room.bytes, room.steps.is_some());
+        self.brief_steps.set(room.steps.unwrap_or(LONG_STEPS));
+    }
+
+    /// Why a read has to run again. It has then failed as if its budget were exceeded.
+    #[inline]
+    pub(crate) fn lack(&self) -> Option<Lack> {
+        self.lack.get()
+    }
+
+    /// Counts memory that only the room of a read limits, before it is allocated.
+    pub(crate) fn take_room(&self, bytes: usize) -> Result<(), BudgetExceeded> {
+        let taken = self.taken_bytes.get().saturating_add(bytes);
+        self.taken_bytes.set(taken);
+        if taken > self.room_bytes {
+            let most = taken.saturating_add(COPIES * BYTES_MAX.saturating_sub(self.bytes.get()));
+            let guess = Lack::guess(taken, self.room_bytes).min(most);
+            self.lack.set(self.lack.get().or(Some(Lack::Work(guess))));
+        }
+        self.check(taken <= self.room_bytes, BudgetExceeded::Bytes)
     }
 
     /// Counts bytes of the reply, of new values or of temporary memory, before they are allocated.
     pub(crate) fn spend_bytes(&self, bytes: usize) -> Result<(), BudgetExceeded> {
         self.bytes.set(self.bytes.get().saturating_add(bytes));
         self.check(self.bytes.get() <= BYTES_MAX || self.is_lifted(), BudgetExceeded::Bytes)?;
+        self.take_room(bytes.saturating_mul(COPIES))?;
         self.spend_memory(bytes)
     }
 
@@ -130,7 +175,19 @@ impl Budget {
     /// Counts steps, before they are made.
     pub(crate) fn spend_work(&self, steps: u64) -> Result<(), BudgetExceeded> {
         self.work.set(self.work.get().saturating_add(steps));
-        self.check(self.work.get() <= self.work_max.get(), BudgetExceeded::Work)
+        self.check(self.work.get() <= self.work_max.get(), BudgetExceeded::Work)?;
+        if self.work.get() > self.brief_steps.get() { self.take_long() } else { Ok(()) }
+    }
+
+    #[cold]
+    fn take_long(&self) -> Result<(), BudgetExceeded> {
+        if self.has_time_limit {
+            self.lack.set(self.lack.get().or(Some(Lack::Time(self.work.get() as usize))));
+            return self.check(false, BudgetExceeded::Work);
+        }
+        self.brief_steps.set(u64::MAX);
+        base::long_work::hand_over();
+        Ok(())
     }
 
     /// Counts the bytes of each item whose name has come before, as in `MGET k k`. Names are compared only if all
@@ -171,6 +228,7 @@ impl Budget {
         self.bytes.set(0);
         self.headroom.set(usize::MAX);
         self.is_exceeded.set(false);
+        self.taken_bytes.set(0);
     }
 
     /// Whether the command was refused.
@@ -225,7 +283,12 @@ impl Allowance {
     #[inline]
     pub(crate) fn subtract(&mut self, budget: &Budget) {
         if self.work_left != u64::MAX {
-            self.work_left = self.work_left.saturating_sub(budget.work.get().min(WORK_MAX));
+            let before = self.work_left;
+            self.work_left = before.saturating_sub(budget.work.get().min(WORK_MAX));
+            // Brief commands may take long together. An entry begins at a multiple.
+            if before.wrapping_sub(1) / LONG_STEPS != self.work_left.wrapping_sub(1) / LONG_STEPS {
+                base::long_work::hand_over();
+            }
         }
     }
 

@@ -20,6 +20,9 @@ const REPEATED_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// Steps to draw an element and to reply with it.
 const DRAW_STEPS: u64 = 16;
 
+/// What an element takes as an index, as it is drawn, and as a pair in a reply.
+const DRAWN_BYTES: usize = 128;
+
 /// If the sample has at least a quarter of the elements, deciding for each element in turn is
 /// cheaper than remembering the chosen ones.
 const DENSE_SHARE: usize = 4;
@@ -65,6 +68,7 @@ impl Count {
     ) -> Result<Vec<T>, Reply<'static>> {
         if !self.repeats() {
             let count = usize::try_from(self.0).unwrap_or(usize::MAX);
+            view.budget().take_room(count.min(len) * DRAWN_BYTES)?;
             return Ok(at_all(&distinct_indexes(view, len, count)));
         }
         let count = self.0.unsigned_abs();
@@ -72,6 +76,7 @@ impl Count {
             return Err(TOO_MANY);
         }
         view.budget().spend_work(count.saturating_sub(len as u64) * DRAW_STEPS)?;
+        view.budget().take_room(count as usize * DRAWN_BYTES)?;
         let state = view.random_state();
         let indexes: Vec<usize> = (0..count).map(|_| random_index(view, len)).collect();
         let drawn = at_all(&indexes);

@@ -6,8 +6,9 @@ use crate::keyspace::{Call, Keyspace};
 use crate::locks::Locks;
 use crate::room::{Lack, Room, Taken};
 
-/// A smaller key counts with its size, instead of being read.
+/// A smaller key counts with its size, instead of being read, if the command is short and has so few arguments.
 const UNREAD_BYTES_MAX: usize = 512;
+const UNREAD_ARGS_MAX: usize = 16;
 
 /// A key up to this size also counts with its size if its reply cannot be estimated quickly.
 const SMALL_KEY_BYTES_MAX: usize = 16 << 10;
@@ -29,15 +30,17 @@ impl Keyspace {
             bytes += view.peek(call.args[index]).map_or(0, |found| found.packed().heap_bytes());
         });
         let has_keys = !spec.flags.has(Flags::KEYLESS_DATA);
-        if has_keys && bytes <= UNREAD_BYTES_MAX {
+        let may_multiply = bytes > 0 && !(spec.is_short() && call.args.len() <= UNREAD_ARGS_MAX);
+        if has_keys && bytes <= UNREAD_BYTES_MAX && !may_multiply {
             return Some(bytes);
         }
-        view.taken = Taken::without_sharing(&Room::QUICK);
+        view.keep_within(Taken::without_sharing(&Room::QUICK));
         let measured = match spec.copy {
             Some(copy) => (copy.bytes)(&view, call.args),
             None => view.bytes_of_read(call),
         };
-        measured.or((has_keys && bytes <= SMALL_KEY_BYTES_MAX).then_some(bytes))
+        let guessed = (has_keys && bytes <= SMALL_KEY_BYTES_MAX).then_some(bytes);
+        measured.or(guessed).filter(|_| view.budget().lack().is_none())
     }
 }
 

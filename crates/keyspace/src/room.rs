@@ -56,13 +56,26 @@ pub struct Room {
     pub bytes: usize,
     /// Others wait for its thread.
     pub is_quick: bool,
+    /// The steps that each command may spend of its budget, if others wait for its thread or its lane. A step takes
+    /// about as long as a byte of data.
+    pub steps: Option<u64>,
     /// Set when nobody wants the reply any more. Searches look at it.
     pub is_abandoned: Option<Arc<AtomicBool>>,
 }
 
 impl Room {
     /// For a thread that serves other clients too.
-    pub const QUICK: Room = Room { bytes: QUICK_BYTES, is_quick: true, is_abandoned: None };
+    pub const QUICK: Room = Room {
+        bytes: QUICK_BYTES,
+        is_quick: true,
+        steps: Some(QUICK_BYTES as u64),
+        is_abandoned: None,
+    };
+
+    /// With so much memory, and any time.
+    pub const fn of(bytes: usize) -> Room {
+        Room { bytes, is_quick: false, steps: None, is_abandoned: None }
+    }
 }
 
 /// Why a read has ended without a reply.
@@ -77,6 +90,12 @@ pub enum Lack {
 }
 
 impl Lack {
+    /// What a read asks for that has `taken` more than it `had`, and cannot tell how much follows.
+    pub(crate) fn guess(taken: usize, had: usize) -> usize {
+        let most = had.saturating_mul(2).saturating_add(GROWTH_BYTES);
+        taken.max(had.saturating_mul(GROWTH).min(most))
+    }
+
     /// The memory that it needs.
     pub fn bytes(self) -> usize {
         match self {
@@ -128,10 +147,7 @@ impl<'r> Taken<'r> {
         self.bytes.set(self.bytes.get() + bytes);
         if self.bytes.get() > room.bytes {
             // No client's node should reserve a guess. It learns the size once the reply exists.
-            let most = room.bytes.saturating_mul(2).saturating_add(GROWTH_BYTES);
-            self.stop(Lack::Work(
-                self.bytes.get().max(room.bytes.saturating_mul(GROWTH).min(most)),
-            ));
+            self.stop(Lack::Work(Lack::guess(self.bytes.get(), room.bytes)));
         }
         self.lack.get().is_none()
     }
@@ -285,6 +301,9 @@ impl View<'_> {
         let needed = bytes + bytes.max(elements * COPIED_ELEMENT_BYTES);
         if copies && self.taken.room.is_some_and(|room| needed > room.bytes) {
             self.taken.stop(Lack::Work(needed));
+        } else if copies {
+            // It fits. What the command multiplies comes on top.
+            let _ = self.budget().take_room(needed);
         }
         self.taken.has_time(bytes) && self.taken.lack().is_none()
     }
@@ -297,7 +316,7 @@ impl View<'_> {
         list.or_else(|_| set()).or_else(|_| zset()).or_else(|_| hash()).unwrap_or(0)
     }
 
-    /// Clones of the keys of these calls, by slot; `None`: they are small, or the calls reach others too.
+    /// Clones of the keys of these calls, by slot; `None`: the calls are brief, or reach other keys too.
     fn clones(&mut self, calls: &[Call<'_>]) -> Option<Vec<(Unit, Mutex<SlotData>)>> {
         let others =
             [Flags::KEYLESS_DATA, Flags::PATTERN_KEYS, Flags::KEPT_REPLIES, Flags::OTHER_DB];
@@ -313,7 +332,9 @@ impl View<'_> {
                 keys.extend(held.filter(|_| packed.is_some()).map(|held| (held.unit, key)));
             });
         }
-        (bytes > QUICK_BYTES).then_some(())?;
+        // Even small keys can take long, as in LCS.
+        let may_take_long = self.taken.room.is_some_and(|room| room.steps.is_none());
+        (bytes > if may_take_long { 0 } else { QUICK_BYTES }).then_some(())?;
         keys.sort_unstable_by_key(|(unit, key)| (*unit, key.key));
         keys.dedup();
         let mut slots: Vec<(Unit, Mutex<SlotData>)> = Vec::new();
@@ -344,7 +365,7 @@ impl Keyspace {
     ) -> Result<bool, Lack> {
         let locks = Locks::take(self, calls);
         let mut view = View::new(self, locks, now_ms.max(self.last_now_ms()), None);
-        view.taken = Taken { shares: true, ..Taken::without_sharing(room) };
+        view.keep_within(Taken { shares: true, ..Taken::without_sharing(room) });
         match room.is_quick {
             true => self.run_reads(&mut view, calls, reply),
             false => self.read_clones(view, calls, reply),
@@ -366,9 +387,52 @@ impl Keyspace {
         drop(view);
         let held = slots.iter().map(|(unit, data)| Held { unit: *unit, data: data.lock() });
         let mut view = View::new(self, Locks::Many(held.collect()), now_ms, None);
-        (view.taken, view.cloned_at_ms) = (taken, Some(log_ms));
+        view.keep_within(taken);
+        view.cloned_at_ms = Some(log_ms);
         let is_settled = self.run_reads(&mut view, calls, reply)?;
         // After SWAPDB or a snapshot, the keys were looked for in other places.
         if layout() == before { Ok(is_settled) } else { Err(Lack::Time(QUICK_BYTES)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Clock, NoObserver};
+
+    fn call<'a>(args: &'a [&'a [u8]]) -> [Call<'a>; 1] {
+        [Call { command: crate::lookup(args).unwrap(), args, db: 0 }]
+    }
+
+    fn lack(write: &[&[u8]], read: &[&[u8]], room: &Room) -> Option<Lack> {
+        let keyspace = Keyspace::new(1);
+        keyspace.write(&call(write), Clock { now_ms: 1, seed: 1 }, &mut NoObserver, &mut |_| {});
+        keyspace.read_within(&call(read), 1, room, &mut |_| {}).err()
+    }
+
+    #[test]
+    fn what_a_read_spends_of_its_budget_has_to_fit_its_room() {
+        let (set, compare): (&[&[u8]], &[&[u8]]) =
+            (&[b"set", b"k", &[b'x'; 1000]], &[b"lcs", b"k", b"k"]);
+        assert_eq!(lack(set, compare, &Room::QUICK), Some(Lack::Time(1_000_000)));
+        assert!(matches!(lack(set, compare, &Room::of(100_000)), Some(Lack::Work(125_000..))));
+        assert_eq!(lack(set, compare, &Room::of(QUICK_BYTES)), None);
+
+        let (add, draw): (&[&[u8]], &[&[u8]]) =
+            (&[b"sadd", b"k", b"m"], &[b"srandmember", b"k", b"-10000"]);
+        assert!(matches!(lack(add, draw, &Room::QUICK), Some(Lack::Work(_))));
+    }
+
+    #[test]
+    fn a_long_read_of_small_keys_keeps_no_slot_locked() {
+        let (keyspace, set): (_, &[&[u8]]) = (Keyspace::new(1), &[b"set", b"k", b"text"]);
+        keyspace.write(&call(set), Clock { now_ms: 1, seed: 1 }, &mut NoObserver, &mut |_| {});
+        let (slots, slot) = (keyspace.stored(0).slots().unwrap(), crate::slot::slot_of(b"k"));
+        let mut is_locked = None;
+        let mut look = |_: Reply<'_>| is_locked = Some(slots[usize::from(slot)].data.is_locked());
+        keyspace
+            .read_within(&call(&[b"lcs", b"k", b"k"]), 1, &Room::of(QUICK_BYTES), &mut look)
+            .unwrap();
+        assert_eq!(is_locked, Some(false));
     }
 }

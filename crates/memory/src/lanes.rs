@@ -17,9 +17,6 @@ use crate::pool::Counted;
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
 
-/// Work on more data takes longer than some milliseconds.
-const BRIEF_BYTES_MAX: usize = 4 << 20;
-
 /// A thread returns its free memory only when it ends.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
@@ -48,9 +45,12 @@ pub enum Lane {
 }
 
 impl Lane {
+    /// Work on more data takes longer than some milliseconds.
+    pub const BRIEF_BYTES_MAX: usize = 4 << 20;
+
     /// The lane for work on so many bytes.
     pub fn for_bytes(bytes: usize) -> Lane {
-        if bytes <= BRIEF_BYTES_MAX { Lane::Brief } else { Lane::Long }
+        if bytes <= Lane::BRIEF_BYTES_MAX { Lane::Brief } else { Lane::Long }
     }
 }
 

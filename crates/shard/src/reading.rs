@@ -99,6 +99,7 @@ impl Reader {
         let mut room = Room {
             bytes: if kind == Kind::Search { SEARCH_BYTES_MIN } else { WORK_BYTES_MIN },
             is_quick: kind == Kind::Search,
+            steps: None,
             is_abandoned: Some(abandonment.0.clone()),
         };
         let mut is_first = true;
@@ -117,6 +118,7 @@ impl Reader {
                     Lane::for_bytes(bytes)
                 }
             };
+            room.steps = (lane == Lane::Brief).then_some(Lane::BRIEF_BYTES_MAX as u64);
             // A search cannot tell how much more it needs.
             let guessed_after =
                 Some(had_bytes).filter(|_| matches!((kind, lack), (Kind::Search, Lack::Work(_))));

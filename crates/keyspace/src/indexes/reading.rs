@@ -208,7 +208,7 @@ pub(crate) fn part_of_draft(
             round: &round,
             slots: None,
             now_ms,
-            room: Room { bytes: base.draft_bytes_max(), is_quick: false, is_abandoned: None },
+            room: Room::of(base.draft_bytes_max()),
             may_wait: true,
         };
         draft_part(&reading, overlay, &mut is_unsettled)

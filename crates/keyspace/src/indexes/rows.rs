@@ -317,11 +317,7 @@ fn part(view: &View<'_>, args: Args<'_>) -> search::Result<Part> {
     let (round, request) = (&Round::decode(args[2])?, &Request::parse(&args[3..])?);
     let (keyspace, now_ms) = (view.keyspace, view.now_ms());
     // The coordinator has checked the user's permissions.
-    let room = view.taken.room.cloned().unwrap_or(Room {
-        bytes: usize::MAX,
-        is_quick: false,
-        is_abandoned: None,
-    });
+    let room = view.taken.room.cloned().unwrap_or(Room::of(usize::MAX));
     Reading { keyspace, request, round, slots: Some(slots), now_ms, room, may_wait: true }
         .part(view.db(), &|_| true)
 }

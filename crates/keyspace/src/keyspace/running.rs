@@ -47,10 +47,10 @@ impl Keyspace {
         (now_ms, bytes): (u64, usize),
         reply: &mut dyn FnMut(Reply<'_>),
     ) -> Result<bool, Lack> {
-        let room = Room { bytes, is_quick: false, is_abandoned: None };
+        let room = Room::of(bytes);
         self.long_work.run(self.bytes_of_long(calls), || {
             let mut view = View::new(self, Locks::take(self, calls), now_ms, None);
-            view.taken = Taken::without_sharing(&room);
+            view.keep_within(Taken::without_sharing(&room));
             self.run_reads(&mut view, calls, reply)
         })
     }
@@ -77,7 +77,7 @@ impl Keyspace {
                 Run::Write(_) => panic!("{} was called as a read", call.command.spec.name),
                 Run::Container(_) | Run::Block(_) | Run::Draft(_) => NO_SUBCOMMAND,
             };
-            if let Some(lack) = view.taken.lack() {
+            if let Some(lack) = view.taken.lack().or(view.budget().lack()) {
                 if matches!(lack, Lack::Reply(_))
                     && !call.command.spec.flags.has(Flags::KEYLESS_DATA)
                 {

@@ -52,6 +52,8 @@ fn lcs<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
         ));
     }
     view.budget().spend_work((first.len() * second.len()) as u64)?;
+    let bits = if options.form == Form::Length { 0 } else { first.len() * second.len() };
+    view.budget().take_room(bits / 8 + size_of::<u32>() * second.len() + first.len())?;
     let (first, second) = (first.to_bytes(), second.to_bytes());
     let table = Table::fill(&first, &second, options.form != Form::Length);
     Ok(match options.form {

@@ -153,6 +153,22 @@ mod tests {
     }
 
     #[test]
+    fn a_read_that_multiplies_a_small_key_is_not_measured_by_that() {
+        let keyspace = Keyspace::new(1);
+        let args: &[&[u8]] = &[b"sadd", b"set", b"member"];
+        let calls = [Call { command: keyspace::lookup(args).unwrap(), args, db: 0 }];
+        keyspace.write(&calls, Clock { now_ms: 1, seed: 1 }, &mut NoObserver, &mut |_| {});
+        let measured = |count: &[u8]| {
+            let mut request = Request { room: FREE_ROOM_BYTES, ..Request::default() };
+            request.write(0, &[b"incr", b"n"], false);
+            request.read(0, &[b"srandmember", b"set", count], false);
+            request.measure(&keyspace, &mut Response::default())
+        };
+        assert!(matches!(measured(b"-1000"), Measured::Fits(6000..)));
+        assert_eq!(measured(b"-900000"), Measured::Unknown);
+    }
+
+    #[test]
     fn long_replies_among_writes_are_found_before_the_log() {
         let (keyspace, value) = (Keyspace::new(1), vec![b'x'; 900_000]);
         let args: &[&[u8]] = &[b"set", b"long", &value];
