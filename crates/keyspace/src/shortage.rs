@@ -88,6 +88,32 @@ impl Default for MachineRoom {
 const DRAFT_ONE_IN: usize = 4;
 const DRAFT_BYTES_MIN: usize = 8 << 20;
 
+/// By how much the states of the scripts that run in this process may grow together.
+static PROMISED_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// By how much the state of a script may grow, for as long as it runs.
+pub(crate) struct Promise<'a> {
+    pub(crate) bytes: usize,
+    sum: &'a AtomicUsize,
+}
+
+impl Promise<'_> {
+    /// A share of what is not promised yet. Scripts that begin together would each count on the same memory.
+    fn of(sum: &AtomicUsize, spare_bytes: usize, bytes_max: usize) -> Promise<'_> {
+        let share = |promised| {
+            (spare_bytes.saturating_sub(promised) / DRAFT_ONE_IN).clamp(DRAFT_BYTES_MIN, bytes_max)
+        };
+        let order = Ordering::Relaxed;
+        Promise { bytes: share(sum.update(order, order, |before| before + share(before))), sum }
+    }
+}
+
+impl Drop for Promise<'_> {
+    fn drop(&mut self) {
+        self.sum.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
 /// The spare memory is divided among the replicas of a process, which may all build a result at once, and so many more
 /// parts: for their clients, and for a second copy of a result.
 const UNUSED_PARTS: usize = 2;
@@ -166,7 +192,13 @@ impl Keyspace {
         self.machine.is_memory_full.load(Ordering::Relaxed) || self.followers_spare_bytes() == 0
     }
 
-    /// The memory for the state of a script, for the writes of a draft, and for one of its reads.
+    /// The memory for the state of a script that begins, which has no use for more than `bytes_max`.
+    pub(crate) fn promise_to_script(&self, bytes_max: usize) -> Promise<'static> {
+        let spare_bytes = self.own_spare_bytes().min(self.followers_spare_bytes());
+        Promise::of(&PROMISED_BYTES, spare_bytes, bytes_max)
+    }
+
+    /// The memory for the writes of a draft, and for one of its reads.
     pub fn draft_bytes_max(&self) -> usize {
         let spare_bytes = self.own_spare_bytes().min(self.followers_spare_bytes());
         (spare_bytes / DRAFT_ONE_IN).max(DRAFT_BYTES_MIN)
@@ -194,5 +226,21 @@ impl Keyspace {
     #[inline]
     pub fn is_disk_full(&self) -> bool {
         self.machine.is_disk_full.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scripts_that_run_at_once_are_promised_no_more_than_is_spare() {
+        let sum = AtomicUsize::new(0);
+        let promise = |_| Promise::of(&sum, 1 << 30, 512 << 20);
+        let all: Vec<_> = (0..12).map(promise).collect();
+        assert_eq!([all[0].bytes, all[1].bytes], [256 << 20, 192 << 20]);
+        assert!(sum.load(Ordering::Relaxed) < 1 << 30);
+        drop(all);
+        assert_eq!(promise(0).bytes, 256 << 20);
     }
 }

@@ -117,6 +117,11 @@ impl Catalog {
         self.pinned_bytes
     }
 
+    /// The length of all scripts.
+    pub(crate) fn scripts_bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// How many scripts there are.
     pub(crate) fn scripts(&self) -> usize {
         self.scripts.len()

@@ -42,6 +42,9 @@ pub trait ScriptHost: Send + Sync {
         true
     }
 
+    /// Takes note of what the Lua states for scripts and for functions use now.
+    fn note_memory(&self, _bytes: [usize; 2]) {}
+
     /// Whether this is a cluster. A script may then access only one slot, unless its flags allow
     /// more.
     fn is_cluster(&self) -> bool;

@@ -14,7 +14,7 @@ use super::catalog::Libraries;
 use super::context::{EngineContext, RunningScript, ScriptHost, ScriptRun};
 use super::draft::Draft;
 use super::flags::ScriptFlags;
-use super::lua::{FIRST_PROTOCOL, Interpreter};
+use super::lua::{FIRST_PROTOCOL, Interpreter, MEMORY_BYTES_MAX};
 use crate::access::KeyRef;
 use crate::across::{Shards, ShardsState};
 use crate::command::{Args, Run};
@@ -29,6 +29,11 @@ use crate::slot::slot_of;
 /// How many scripts may stay compiled after the catalog dropped them. To find them, all compiled
 /// scripts would have to be checked, so the whole Lua state is replaced instead.
 const STALE_SCRIPTS_MAX: usize = 1000;
+/// The same for their length.
+const STALE_BYTES_MAX: usize = 4 << 20;
+
+/// A larger Lua state is not kept while nobody uses it. Each shard and each runner of transactions has two.
+const IDLE_BYTES_MAX: usize = 2 << 20;
 
 /// See the module's documentation.
 pub struct Engine {
@@ -218,6 +223,14 @@ impl Engine {
         [bytes(&self.scripts), bytes(&self.functions)]
     }
 
+    /// Drops large Lua states. Scripts and libraries are compiled again when they are called.
+    pub fn rest(&mut self) {
+        for state in [&mut self.scripts, &mut self.functions] {
+            state.take_if(|state| state.memory_bytes() > IDLE_BYTES_MAX);
+        }
+        self.context.borrow().host.note_memory(self.memory_bytes());
+    }
+
     /// The time of the commands on the draft.
     pub(crate) fn now_ms(&self) -> u64 {
         self.context.borrow().draft.now_ms()
@@ -284,9 +297,12 @@ impl Engine {
     /// The Lua state for scripts. Replaced by an empty one if too many scripts or too much data
     /// piled up.
     pub(super) fn script_interpreter(&mut self) -> &Interpreter {
-        let known = self.context.borrow().draft.overlay().catalog().scripts();
-        let holds_too_much =
-            |state: &Interpreter| state.len() > 2 * known + STALE_SCRIPTS_MAX || state.is_full();
+        let known = self.context.borrow().draft.overlay().catalog();
+        let holds_too_much = |state: &Interpreter| {
+            state.len() > 2 * known.scripts() + STALE_SCRIPTS_MAX
+                || state.source_bytes() > known.scripts_bytes() + STALE_BYTES_MAX
+                || state.is_full()
+        };
         if self.scripts.as_ref().is_some_and(holds_too_much) {
             self.scripts = None;
         }
@@ -335,7 +351,8 @@ impl Engine {
         // compiled.
         let interpreter = if invocation.is_function { &self.functions } else { &self.scripts };
         let interpreter = interpreter.as_ref().expect("the script is compiled there");
-        interpreter.allow_growth(self.keyspace.draft_bytes_max());
+        let promise = self.keyspace.promise_to_script(MEMORY_BYTES_MAX);
+        interpreter.allow_growth(promise.bytes);
         let ran = interpreter.run(invocation.name, keys, rest, !invocation.is_function);
         self.leave();
         ran.unwrap_or_else(|failed| failed.reply(invocation.name))

@@ -86,6 +86,8 @@ pub(crate) struct ShardScriptHost {
     pub(super) touched: Touched,
     /// Scripts and other commands of clients that have started.
     started: AtomicU64,
+    /// Memory of the Lua states for scripts and for functions.
+    pub(super) lua_bytes: [AtomicU64; 2],
     /// The client whose request runs. While this is locked, no other request begins.
     pub(super) caller: Mutex<Option<Caller>>,
     /// Why the last script could not go on, and what its command reached.
@@ -115,6 +117,7 @@ impl ShardScriptHost {
             across,
             touched: Touched::default(),
             started: AtomicU64::new(0),
+            lua_bytes: Default::default(),
             caller: Mutex::default(),
             interruption,
             shards,
@@ -212,6 +215,12 @@ impl ShardScriptHost {
 }
 
 impl ScriptHost for ShardScriptHost {
+    fn note_memory(&self, bytes: [usize; 2]) {
+        for (noted, bytes) in self.lua_bytes.iter().zip(bytes) {
+            noted.store(bytes as u64, Ordering::Relaxed);
+        }
+    }
+
     fn refuses(&self, call: &Call<'_>) -> Option<String> {
         if !report::divert(|report| report.note_script_call(call.db, call.args)) {
             self.server.monitor(call.db, call.args);

@@ -13,7 +13,7 @@ mod threads;
 mod touched;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use keyspace::Published;
@@ -67,13 +67,6 @@ pub(crate) struct Drafted {
     pub published: Vec<Published>,
 }
 
-/// What the script thread publishes.
-#[derive(Default)]
-struct Progress {
-    /// Memory of the Lua states for scripts and for functions, after the last job.
-    memory_bytes: [AtomicU64; 2],
-}
-
 /// Sends jobs to the script thread.
 pub(crate) struct Scripts {
     tenant: Tenant,
@@ -81,7 +74,6 @@ pub(crate) struct Scripts {
     keyspace: Arc<Keyspace>,
     server: Arc<dyn ScriptServer>,
     host: Arc<ShardScriptHost>,
-    progress: Arc<Progress>,
     /// Since when the same script runs, once it has done so for a moment.
     running_since: Mutex<Option<Instant>>,
     has_turned_away: AtomicBool,
@@ -99,7 +91,6 @@ impl Scripts {
             keyspace: host.keyspace.clone(),
             server: host.server.clone(),
             host: Arc::new(host),
-            progress: Arc::default(),
             running_since: Mutex::default(),
             has_turned_away: AtomicBool::new(false),
             #[cfg(feature = "sim")]
@@ -110,8 +101,7 @@ impl Scripts {
     /// Queues a job, after the last one has ended.
     pub(crate) fn run(&self, job: Job) -> oneshot::Receiver<Drafted> {
         let (done, drafted) = oneshot::channel();
-        let (host, progress, metrics) =
-            (self.host.clone(), self.progress.clone(), self.metrics.clone());
+        let (host, metrics) = (self.host.clone(), self.metrics.clone());
         self.tenant.run(Box::new(move |engine| {
             if done.is_closed() {
                 return;
@@ -120,9 +110,7 @@ impl Scripts {
                 engine.get_or_insert_with(|| Engine::new(host.keyspace.clone(), host.clone()));
             host.set_batch(job.batch);
             let drafted = run::run(engine, job, &host, &metrics);
-            for (bytes, taken) in progress.memory_bytes.iter().zip(engine.memory_bytes()) {
-                bytes.store(taken as u64, Ordering::Relaxed);
-            }
+            keyspace::script::ScriptHost::note_memory(&*host, engine.memory_bytes());
             // An error means that the node is stopping.
             let _ = done.send(drafted);
         }));
@@ -185,7 +173,7 @@ impl Scripts {
 
     /// Memory of the Lua states for scripts and for functions.
     pub(crate) fn memory_bytes(&self) -> [u64; 2] {
-        self.progress.memory_bytes.each_ref().map(|bytes| bytes.load(Ordering::Relaxed))
+        self.host.lua_bytes.each_ref().map(|bytes| bytes.load(Ordering::Relaxed))
     }
 
     /// What scripts use of the server.

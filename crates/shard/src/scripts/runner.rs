@@ -18,6 +18,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::Scripts;
 use super::host::ShardScriptHost;
 use super::run::{KILLED, run_request};
+use super::threads::IDLE;
 use crate::request::Segment;
 
 /// Gives the replies to parts on the runner's thread; `None`: the shards have to be asked.
@@ -82,7 +83,7 @@ impl Scripts {
         let work = move || {
             let (host, empty, predict) = shared;
             let mut engine = Engine::across(empty, host.clone(), Box::new(shards));
-            while let Ok(mut job) = waiting.recv() {
+            while let Some(mut job) = next_job(&waiting, &mut engine) {
                 let ran = run(&mut engine, &mut job, &host, &metrics);
                 *predict.lock() = None;
                 // An error means that the node is stopping.
@@ -96,6 +97,13 @@ impl Scripts {
         let is_in_lockstep = self.is_in_lockstep();
         Ok(Runner { jobs, answers, events, state, predict, host, keyspace, is_in_lockstep })
     }
+}
+
+fn next_job(waiting: &mpsc::Receiver<Job>, engine: &mut Engine) -> Option<Job> {
+    waiting.recv_timeout(IDLE).ok().or_else(|| {
+        base::trimming(|| engine.rest());
+        waiting.recv().ok()
+    })
 }
 
 fn run(engine: &mut Engine, job: &mut Job, host: &ShardScriptHost, metrics: &Arc<Metrics>) -> Ran {

@@ -10,10 +10,13 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use keyspace::script::{Engine, STACK_BYTES};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// A script that has run for this long is taken for a long one.
 const LONG: Duration = Duration::from_millis(10);
+
+/// A thread that has had no work for so long returns the memory of large Lua states.
+pub(super) const IDLE: Duration = Duration::from_secs(2);
 
 static THREADS: Mutex<Vec<Weak<Handle>>> = Mutex::new(Vec::new());
 static NEXT_TENANT: AtomicU64 = AtomicU64::new(0);
@@ -119,11 +122,16 @@ impl Thread {
     }
 
     fn serve(&self) {
-        let mut engines = BTreeMap::new();
+        let mut engines = BTreeMap::<u64, Engine>::new();
         loop {
             let mut state = self.state.lock();
             state.running_since = None;
-            self.wake.wait_while(&mut state, |state| state.queue.is_empty() && !state.is_closed);
+            let is_idle = |state: &mut State| state.queue.is_empty() && !state.is_closed;
+            if self.wake.wait_while_for(&mut state, is_idle, IDLE).timed_out() {
+                let rest = || base::trimming(|| engines.values_mut().for_each(Engine::rest));
+                MutexGuard::unlocked(&mut state, rest);
+            }
+            self.wake.wait_while(&mut state, is_idle);
             let Some((tenant, work)) = state.queue.pop_front() else { return };
             state.running_since = Some(Instant::now());
             drop(state);

@@ -31,7 +31,7 @@ use super::context::EngineContext;
 
 /// Memory of one state: as much as the longest string that a key can hold. A script that needs more
 /// fails with "not enough memory".
-const MEMORY_BYTES_MAX: usize = 512 * 1024 * 1024;
+pub(super) const MEMORY_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// Size of what a script makes Rust hold besides the state: the arguments of a call, an encoded text, its reply. Tables
 /// may refer to one string many times, so the memory of the state does not limit these. It is the budget of a command.
@@ -163,6 +163,7 @@ pub(crate) struct Interpreter {
     /// Switches between the globals of scripts and those of a library that is being loaded.
     set_loading: Function,
     compiled_count: Cell<usize>,
+    source_bytes: Cell<usize>,
     call: Function,
     json: json::Shared,
     context: Rc<RefCell<EngineContext>>,
@@ -230,6 +231,7 @@ impl Interpreter {
             },
             set_loading,
             compiled_count: Cell::new(0),
+            source_bytes: Cell::new(0),
             call: native::handled_call(&lua)?,
             json,
             context: context.clone(),
@@ -257,8 +259,14 @@ impl Interpreter {
         self.compiled_count.get()
     }
 
+    /// The length of the scripts that were compiled.
+    pub(crate) fn source_bytes(&self) -> usize {
+        self.source_bytes.get()
+    }
+
     /// Compiles a script; an error is the compiler's message.
     pub(crate) fn compile(&self, name: &str, text: &[u8]) -> Result<(), String> {
+        self.source_bytes.update(|bytes| bytes + text.len());
         let function = self.chunk(text, "@user_script")?;
         self.keep(name, function).map_err(|error| message(&error))
     }
