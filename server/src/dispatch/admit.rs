@@ -1,5 +1,7 @@
 //! The gates that a request passes before it runs, and the replies when it does not.
 
+use std::collections::BTreeSet;
+
 use keyspace::command::Flags;
 use keyspace::{Args, ELEMENT_BYTES, Spec, inner_command};
 use memory::NoRoom;
@@ -8,10 +10,18 @@ use resp::Reply;
 use super::target::Target;
 use super::{Action, Dispatch};
 use crate::authorize::{self, Refusal};
+use crate::clients::name_bytes;
 use crate::commands::{self, Row, TOO_NEW};
 
 /// Fewer always have their memory.
 const MANY_ARGUMENTS: usize = 100_000;
+
+/// A client may always block on so many keys. Workers share theirs.
+const FREE_AWAITED_KEYS: usize = 8;
+
+/// What a key takes beside its name while a client blocks on keys of several shards: a line here and one at its leader,
+/// their tasks, and a request between them.
+const LINE_BYTES: usize = 4 << 10;
 
 const NO_ROOM_FOR_NAMES: &str = "OOM the machine has too little memory left for more channels, watched keys or other \
     names of its clients: keep fewer, or give the machine more memory";
@@ -81,6 +91,27 @@ impl Dispatch {
             return Err(self.reject(spec, Reply::error(NO_ROOM_FOR_NAMES)));
         }
         Ok((row, target))
+    }
+
+    /// The gate of a command that is about to block: the memory of its keys.
+    #[inline]
+    pub(super) fn admit_awaited(
+        &mut self,
+        spec: &'static Spec,
+        args: Args<'_>,
+    ) -> Result<(), Action> {
+        if args.len() <= FREE_AWAITED_KEYS {
+            return Ok(());
+        }
+        let (mut keys, mut owners) = (Vec::new(), BTreeSet::new());
+        // Malformed key arguments name no key.
+        let _ = spec.key_indexes(args, &mut |index| keys.push(args[index]));
+        let _ = spec.slots(args, &mut |slot| _ = owners.insert(self.node.router.owner(slot)));
+        let line_bytes = if owners.len() > 1 { LINE_BYTES } else { 0 };
+        let bytes =
+            keys.iter().skip(FREE_AWAITED_KEYS).map(|key| name_bytes(key) + line_bytes).sum();
+        let admitted = self.session.admit_name_bytes(bytes, &self.node.host.memory);
+        admitted.map_err(|NoRoom| self.reject(spec, Reply::error(NO_ROOM_FOR_NAMES)))
     }
 
     /// Whether a command has keys, and none of this shard. Their own shards check their memory.

@@ -24,6 +24,8 @@ impl Dispatch {
         {
             if !is_first {
                 return Action::Flush;
+            } else if let Err(refused) = self.admit_awaited(&command.spec, args) {
+                return refused;
             }
             self.open_segment(shard);
             let blocking = Blocking::new(self.node.shard.ticket(None), block, timeout_ms);

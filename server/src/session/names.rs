@@ -1,5 +1,6 @@
 //! Counts the names that a connection keeps between its commands: channels, patterns, watched keys, prefixes and its
-//! own (decision 0051). They last as long as their client wants, so a command that adds too many is refused at once.
+//! own, and the keys on which it blocks (decision 0051). They last as long as their client wants, so a command that adds
+//! too many is refused at once.
 
 use std::sync::Arc;
 
@@ -26,8 +27,12 @@ pub struct KeptNames {
 impl Session {
     /// Called before a command that may keep these arguments. Fails if the process has no memory for them.
     pub fn admit_names(&mut self, args: &[&[u8]], memory: &Arc<Memory>) -> Result<(), NoRoom> {
+        self.admit_name_bytes(args.iter().map(|name| name_bytes(name)).sum(), memory)
+    }
+
+    /// The same for names that take so much memory. Unless the session keeps them, it is released after the turn.
+    pub fn admit_name_bytes(&mut self, more: usize, memory: &Arc<Memory>) -> Result<(), NoRoom> {
         let queued = self.multi.as_ref().map_or(0, |multi| multi.name_bytes);
-        let more: usize = args.iter().map(|name| name_bytes(name)).sum();
         let bytes = self.kept_bytes() + queued + more;
         self.names.may_change = true;
         if bytes > FREE_BYTES {

@@ -6,6 +6,7 @@ mod full;
 mod long_replies;
 mod machines;
 mod margin;
+mod multiplied;
 mod reserve;
 mod scripts;
 mod searches;
