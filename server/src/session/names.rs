@@ -1,6 +1,6 @@
 //! Counts the names that a connection keeps between its commands: channels, patterns, watched keys, prefixes and its
-//! own, and the keys on which it blocks (decision 0051). They last as long as their client wants, so a command that adds
-//! too many is refused at once.
+//! own, and the keys on which it blocks (decision 0051). They last as long as their client wants, so a command that
+//! adds too many is refused at once.
 
 use std::sync::Arc;
 
