@@ -25,6 +25,9 @@ pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// When a path that still works is replaced, its requests in flight have this long to get their answers, on a local
 /// network with fast disks.
 pub(super) const DRAIN_MAX: Duration = Duration::from_secs(2);
+/// The same when a relay is left only because the link has healed. That is not urgent, and a request may wait this long
+/// for memory.
+pub(super) const RELAY_DRAIN_MAX: Duration = Duration::from_secs(60);
 /// Bytes a stream may send before the receiver has taken them: many batches of 10 KB, so that
 /// appends are never stop-and-wait, yet a bound on what a stuck follower costs.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;

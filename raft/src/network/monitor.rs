@@ -221,8 +221,11 @@ impl Watched {
             status.is_some_and(|it| !matches!(it.link, LinkState::Unreachable(_)))
         };
         let old_path_works = answers(&peer) && self.relay.iter().all(|(old, _)| answers(old));
-        let drain_max =
-            if old_path_works { limits::DRAIN_MAX + health.slack() } else { Duration::ZERO };
+        let drain_max = match relay {
+            _ if !old_path_works => Duration::ZERO,
+            None if link == LinkState::Healthy => limits::RELAY_DRAIN_MAX,
+            _ => limits::DRAIN_MAX + health.slack(),
+        };
         let detour = relay.as_ref().map(|(_, relay)| (relay.clone(), peer));
         self.neighbor.connections().set_relay(detour, drain_max);
         self.relay = relay;
