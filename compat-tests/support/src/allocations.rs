@@ -9,6 +9,8 @@ use std::cell::Cell;
 
 thread_local! {
     static ALLOCATED_BYTES: Cell<usize> = const { Cell::new(0) };
+    /// What this thread has allocated less what it has freed, and the most that this has been.
+    static LIVE_BYTES: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
 }
 
 /// A test program installs it with `#[global_allocator]`.
@@ -18,24 +20,28 @@ pub struct Counting;
 // accesses a thread-local that needs neither allocation nor a destructor.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(layout.size());
+        count(layout.size(), 0);
         // SAFETY: the caller keeps `GlobalAlloc::alloc`'s contract, which is the same.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        count(0, layout.size());
         // SAFETY: the caller keeps `GlobalAlloc::dealloc`'s contract, which is the same.
         unsafe { System.dealloc(pointer, layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        count(new_size);
+        count(new_size, layout.size());
         // SAFETY: the caller keeps `GlobalAlloc::realloc`'s contract, which is the same.
         unsafe { System.realloc(pointer, layout, new_size) }
     }
 }
 
-fn count(bytes: usize) {
+fn count(bytes: usize, freed_bytes: usize) {
+    let (live, peak) = LIVE_BYTES.get();
+    let live = live + bytes as isize - freed_bytes as isize;
+    LIVE_BYTES.set((live, peak.max(live)));
     ALLOCATED_BYTES.set(ALLOCATED_BYTES.get() + bytes);
 }
 
@@ -46,4 +52,11 @@ pub fn allocated_bytes<T>(work: impl FnOnce() -> T) -> (usize, T) {
     assert!(before > 0, "`Counting` is not the global allocator");
     let result = work();
     (ALLOCATED_BYTES.get() - before, result)
+}
+
+/// Runs `work` and returns the most bytes that this thread had at one time beyond those at its start.
+pub fn peak_bytes<T>(work: impl FnOnce() -> T) -> (usize, T) {
+    LIVE_BYTES.set((0, 0));
+    let (_, result) = allocated_bytes(work);
+    (LIVE_BYTES.get().1 as usize, result)
 }

@@ -14,7 +14,7 @@
 //!
 //! Even one result can be more than a machine has left. So an entry also has a *ceiling* for the growth of the data,
 //! and a handler spends the memory of what it builds from what is left below that. These charges are a format of
-//! level 5.
+//! level 5. So are those for the elements of a reply, which take many times what they do in a compact collection.
 //!
 //! A client's read also takes what it spends from its [`Room`], and runs again if that has too little time or memory.
 
@@ -56,6 +56,12 @@ pub const ELEMENT_BYTES: usize = 48;
 /// What an element takes while it is sorted or combined with others.
 pub(crate) const SCRATCH_BYTES: usize = 48;
 
+/// What an element of a reply takes beside its text: its place in an array, and the least allocation for a text.
+const REPLY_ELEMENT_BYTES: usize = 56;
+
+/// What the elements of a reply may always take, so that the queues of a full machine can be drained.
+const REPLY_BYTES_MIN: usize = 8 << 20;
+
 /// The reply to a command that would take memory beyond `maxmemory`.
 pub(crate) const OUT_OF_MEMORY: Reply<'static> = Shortage::Memory.reply();
 
@@ -77,8 +83,8 @@ impl From<BudgetExceeded> for Reply<'static> {
                 "ERR the command would keep the shard busy for too long: ask for less in one command or pipeline"
             }
             BudgetExceeded::Ceiling => {
-                "OOM a machine has too little memory left for the result of this command: store less at once, or give \
-                 the machines more memory"
+                "OOM a machine has too little memory left for the result of this command: store or ask for less at once, \
+                 or give the machines more memory"
             }
         })
     }
@@ -93,6 +99,8 @@ pub(crate) struct Budget {
     bytes: Cell<usize>,
     /// What is left below the ceiling.
     headroom: Cell<usize>,
+    /// What is left for the elements of the reply.
+    reply_bytes: Cell<usize>,
     is_exceeded: Cell<bool>,
     /// Beyond so many steps, a read lacks time if its room limits that. Other work hands its thread over.
     brief_steps: Cell<u64>,
@@ -111,6 +119,7 @@ impl Budget {
             work: Cell::new(0),
             bytes: Cell::new(0),
             headroom: Cell::new(usize::MAX),
+            reply_bytes: Cell::new(usize::MAX),
             is_exceeded: Cell::new(false),
             brief_steps: Cell::new(LONG_STEPS),
             has_time_limit: false,
@@ -159,6 +168,29 @@ impl Budget {
         let left = self.headroom.get().checked_sub(bytes);
         self.headroom.set(left.unwrap_or(0));
         self.check(left.is_some() || self.is_lifted(), BudgetExceeded::Ceiling)
+    }
+
+    /// Counts elements of the reply, or what takes as much until it exists, before they are allocated. A command whose
+    /// reply can have far more elements than it has arguments has to do so, unless it takes them from its room.
+    #[inline]
+    pub(crate) fn spend_elements(&self, count: usize) -> Result<(), BudgetExceeded> {
+        let bytes = count.saturating_mul(REPLY_ELEMENT_BYTES);
+        let left = self.reply_bytes.get().checked_sub(bytes);
+        self.reply_bytes.set(left.unwrap_or(0));
+        self.check(left.is_some() || self.is_lifted(), BudgetExceeded::Ceiling)?;
+        self.take_room(bytes)
+    }
+
+    /// Whether a write could spend so many. It saves an exact count.
+    #[inline]
+    pub(crate) fn has_elements(&self, count: usize) -> bool {
+        count.saturating_mul(REPLY_ELEMENT_BYTES) <= self.reply_bytes.get()
+    }
+
+    /// Sets what the elements of the reply may take, for the command that has begun.
+    #[inline]
+    pub(crate) fn set_reply_bytes(&self, bytes: usize) {
+        self.reply_bytes.set(bytes);
     }
 
     /// Whether so much memory could be spent. It saves an exact count.
@@ -227,6 +259,7 @@ impl Budget {
         self.work.set(0);
         self.bytes.set(0);
         self.headroom.set(usize::MAX);
+        self.reply_bytes.set(usize::MAX);
         self.is_exceeded.set(false);
         self.taken_bytes.set(0);
     }
@@ -249,25 +282,38 @@ pub struct Allowance {
     ceiling: Option<i64>,
     /// Whether such a command has run.
     has_grown: bool,
+    /// What the elements of each reply may take.
+    pub(crate) reply_bytes: usize,
 }
 
 impl Allowance {
     /// For writes that have run before.
-    pub const UNLIMITED: Allowance =
-        Allowance { work_left: u64::MAX, growth_max: None, ceiling: None, has_grown: false };
+    pub const UNLIMITED: Allowance = Allowance {
+        work_left: u64::MAX,
+        growth_max: None,
+        ceiling: None,
+        has_grown: false,
+        reply_bytes: usize::MAX,
+    };
 
     /// For commands that are in no log: each has its budget, and they share nothing.
     pub(crate) const EACH_ALONE: Allowance =
         Allowance { work_left: u64::MAX - 1, ..Allowance::UNLIMITED };
 
     /// What the commands of an entry have left at worst. One that is within this runs in any entry.
-    pub(crate) const LEAST: Allowance = Allowance { work_left: 0, ..Allowance::UNLIMITED };
+    pub(crate) const LEAST: Allowance =
+        Allowance { work_left: 0, reply_bytes: REPLY_BYTES_MIN, ..Allowance::UNLIMITED };
 
     /// For the commands on a draft, which may add this many bytes. Like those of a transaction they are refused only
     /// far beyond that, or at the ceiling.
     pub(crate) fn of_draft(room_bytes: Option<i64>, ceiling: i64) -> Allowance {
         let growth_max = room_bytes.map(|room| room.saturating_add(BYTES_MAX as i64));
-        Allowance { growth_max, ceiling: Some(ceiling), ..Allowance::EACH_ALONE }
+        Allowance {
+            growth_max,
+            ceiling: Some(ceiling),
+            reply_bytes: reply_bytes(ceiling),
+            ..Allowance::EACH_ALONE
+        }
     }
 
     /// The steps of the next command.
@@ -326,13 +372,26 @@ impl Allowance {
     }
 }
 
+/// What the elements of a reply may take if the data may grow by so much.
+fn reply_bytes(headroom: i64) -> usize {
+    usize::try_from(headroom).unwrap_or(0).max(REPLY_BYTES_MIN)
+}
+
 impl Keyspace {
     /// Gives the commands of an entry their allowance.
     pub fn begin_entry(&self, GrowthLimits { max, ceiling }: GrowthLimits) {
         let has_budgets = self.level() >= level::TRANSACTIONS;
-        let limited =
-            Allowance { work_left: ENTRY_WORK_MAX, growth_max: max, ceiling, has_grown: false };
-        self.replace_allowance(if has_budgets { limited } else { Allowance::UNLIMITED });
+        let mut writer = self.writer();
+        let headroom = ceiling.map(|ceiling| ceiling.saturating_sub(writer.growth));
+        let reply_bytes = headroom.map_or(usize::MAX, reply_bytes);
+        let limited = Allowance {
+            work_left: ENTRY_WORK_MAX,
+            growth_max: max,
+            ceiling,
+            has_grown: false,
+            reply_bytes,
+        };
+        writer.allowance = if has_budgets { limited } else { Allowance::UNLIMITED };
     }
 
     /// Sets the allowance of the next writes, and returns what was left of the last one.

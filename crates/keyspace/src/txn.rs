@@ -64,6 +64,7 @@ impl<'a> Txn<'a> {
     pub(crate) fn begin_command(&mut self, spec: &Spec, is_in_transaction: bool) -> bool {
         let allowance = &self.writer.allowance;
         self.view.budget().begin(allowance.work_max());
+        self.view.budget().set_reply_bytes(allowance.reply_bytes);
         self.counts_growth = false;
         !spec.flags.has(Flags::EXPANDS) || self.begin_expanding(spec, is_in_transaction)
     }
@@ -118,6 +119,21 @@ impl<'a> Txn<'a> {
             }
             Value::Object(object) => object.weight(counts_tables),
         }
+    }
+
+    /// Spends the reply of a command that pops up to `count` items from a key, of so many elements each.
+    #[inline]
+    pub(crate) fn spend_on_popped<T: Data>(
+        &self,
+        key: &[u8],
+        (count, elements): (usize, usize),
+        len: impl FnOnce(T::Ref<'_>) -> usize,
+    ) -> Result<(), Reply<'static>> {
+        if !self.budget().has_elements(count.saturating_mul(elements)) {
+            let len = self.view.data::<T>(key)?.map_or(0, len);
+            self.budget().spend_elements(count.min(len) * elements)?;
+        }
+        Ok(())
     }
 
     /// Spends the memory for padding the string at `key` to this length.

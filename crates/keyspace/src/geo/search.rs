@@ -10,6 +10,7 @@ use super::partial_sort::partial_sort;
 use super::shape::Shape;
 use crate::access::{Txn, View};
 use crate::argument::{Answer, into_reply};
+use crate::budget::{Budget, BudgetExceeded};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, DataCopy, Flags, Group, KeyAccess, Keys, Misses, Run,
     Spec,
@@ -225,10 +226,10 @@ fn answer_or_store(txn: &mut Txn<'_>, args: Args<'_>, command: SearchCommand) ->
     let zset = txn.data::<Zset>(args[command.source()])?;
     let options = Options::read(args, command, zset)?;
     let Some(key) = options.store else {
-        return Ok(found_reply(zset, &options).into_owned());
+        return Ok(found_reply(txn.budget(), zset, &options)?.into_owned());
     };
     let unit = options.shape.map_or(1.0, |shape| shape.unit);
-    let mut pairs: Vec<(StringValue<'_>, f64)> = find(zset, &options)
+    let mut pairs: Vec<(StringValue<'_>, f64)> = find(txn.budget(), zset, &options)?
         .into_iter()
         .map(|found| {
             let score = if options.store_distance { found.distance / unit } else { found.score };
@@ -248,17 +249,23 @@ fn answer_or_store(txn: &mut Txn<'_>, args: Args<'_>, command: SearchCommand) ->
 fn answer<'v>(view: &'v View<'_>, args: Args<'_>, command: SearchCommand) -> Answer<'v> {
     let zset = view.data::<Zset>(args[command.source()])?;
     let options = Options::read(args, command, zset)?;
-    Ok(found_reply(zset, &options))
+    found_reply(view.budget(), zset, &options)
 }
 
-fn found_reply<'v>(zset: Option<&'v Zset>, options: &Options<'_>) -> Reply<'v> {
+fn found_reply<'v>(budget: &Budget, zset: Option<&'v Zset>, options: &Options<'_>) -> Answer<'v> {
+    let found = find(budget, zset, options)?;
+    let Options { with_distance, with_hash, with_point, .. } = *options;
+    let details = [with_distance, with_hash, with_point].into_iter().filter(|it| *it).count();
+    let nested = if details > 0 { 1 + details + 2 * usize::from(with_point) } else { 0 };
+    budget.spend_elements(found.len() * (1 + nested))?;
     let unit = options.shape.map_or(1.0, |shape| shape.unit);
     let reply = |found: Found<'v>| {
         let member = found.member.reply();
-        if !(options.with_distance || options.with_hash || options.with_point) {
+        if details == 0 {
             return member;
         }
-        let mut parts = vec![member];
+        let mut parts = Vec::with_capacity(1 + details);
+        parts.push(member);
         if options.with_distance {
             parts.push(distance_reply(found.distance / unit));
         }
@@ -270,7 +277,7 @@ fn found_reply<'v>(zset: Option<&'v Zset>, options: &Options<'_>) -> Reply<'v> {
         }
         Reply::Array(parts)
     };
-    Reply::Array(find(zset, options).into_iter().map(reply).collect())
+    Ok(Reply::Array(found.into_iter().map(reply).collect()))
 }
 
 /// A member within the shape.
@@ -283,10 +290,14 @@ struct Found<'v> {
 }
 
 /// The members that the options select, in order.
-fn find<'v>(zset: Option<&'v Zset>, options: &Options<'_>) -> Vec<Found<'v>> {
-    let (Some(zset), Some(shape)) = (zset, &options.shape) else { return Vec::new() };
+fn find<'v>(
+    budget: &Budget,
+    zset: Option<&'v Zset>,
+    options: &Options<'_>,
+) -> Result<Vec<Found<'v>>, BudgetExceeded> {
+    let (Some(zset), Some(shape)) = (zset, &options.shape) else { return Ok(Vec::new()) };
     let enough = if options.any { options.count } else { usize::MAX };
-    let mut found = within(zset, shape, enough);
+    let mut found = within(budget, zset, shape, enough)?;
     if let Some(ascending) = options.ascending {
         partial_sort(&mut found, options.count, |left, right| {
             let order = left.distance.total_cmp(&right.distance);
@@ -294,11 +305,16 @@ fn find<'v>(zset: Option<&'v Zset>, options: &Options<'_>) -> Vec<Found<'v>> {
         });
     }
     found.truncate(options.count);
-    found
+    Ok(found)
 }
 
 /// The members within a shape, in the order in which they are found; at most `enough`.
-fn within<'v>(zset: &'v Zset, shape: &Shape, enough: usize) -> Vec<Found<'v>> {
+fn within<'v>(
+    budget: &Budget,
+    zset: &'v Zset,
+    shape: &Shape,
+    enough: usize,
+) -> Result<Vec<Found<'v>>, BudgetExceeded> {
     let mut found = Vec::new();
     for cell in shape.cells() {
         if found.len() >= enough {
@@ -311,7 +327,10 @@ fn within<'v>(zset: &'v Zset, shape: &Shape, enough: usize) -> Vec<Found<'v>> {
             let distance = shape.distance_within(point)?;
             Some(Found { member, score, point, distance })
         });
-        found.extend(near.take(enough - found.len()));
+        for member in near.take(enough - found.len()) {
+            budget.spend_elements(1)?;
+            found.push(member);
+        }
     }
-    found
+    Ok(found)
 }

@@ -101,6 +101,11 @@ impl<'b> DocumentBudget<'b> {
         }
     }
 
+    /// Counts elements of a reply, or places. The document's size makes none of them free.
+    pub(super) fn spend_elements(&self, count: usize) -> Result<(), LimitExceeded> {
+        self.budget.spend_elements(count).map_err(LimitExceeded::Budget)
+    }
+
     /// Counts an argument of this size that is stored in so many places.
     pub(super) fn copy(&self, bytes: usize, places: usize) -> Result<(), LimitExceeded> {
         if bytes.saturating_mul(places) > COPIED_BYTES_MAX {

@@ -39,6 +39,7 @@ fn type_of<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
                 read_each(view, &path, document, Reply::Null, name, |node, effort| {
                     // There is a reply for each protocol.
                     effort.spend_bytes(REPLY_BYTES)?;
+                    effort.spend_elements(1)?;
                     Ok(Some(name(node)))
                 })?
             }

@@ -85,6 +85,7 @@ fn locate(
     }
     // Each has a result, and then a reply.
     effort.spend_bytes(locations.len() * 2 * REPLY_BYTES)?;
+    effort.spend_elements(locations.len() * 2)?;
     Ok(locations)
 }
 

@@ -34,6 +34,7 @@ fn objkeys<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     read_each(view, &path, document, Reply::Null, other, |node, effort| {
         let Node::Object(fields) = node else { return Ok(None) };
         effort.visit(fields.len())?;
+        effort.spend_elements(fields.len())?;
         effort.spend_bytes(fields.iter().map(|field| REPLY_BYTES + field.name.len()).sum())?;
         let names = fields.iter().map(|field| Reply::Bulk(field.name[..].into()));
         Ok(Some(Reply::Array(names.collect())))

@@ -93,8 +93,9 @@ pub(super) fn pop_many(
     end: End,
     count: usize,
     limit: NodeLimit,
-) -> Result<Option<Vec<Reply<'static>>>, WrongType> {
-    txn.edit(key, |list: &mut Edit<'_, List>| {
+) -> Result<Option<Vec<Reply<'static>>>, Reply<'static>> {
+    txn.spend_on_popped::<List>(key, (count, 1), |list| list.len())?;
+    Ok(txn.edit(key, |list: &mut Edit<'_, List>| {
         let count = count.min(list.len());
         if count == 0 {
             list.unchanged();
@@ -109,7 +110,7 @@ pub(super) fn pop_many(
         list.remove_at_end(end, count);
         list.shrink(limit);
         replies
-    })
+    })?)
 }
 
 pub(super) const BLPOP: Command = Command {

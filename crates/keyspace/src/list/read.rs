@@ -6,6 +6,7 @@ use super::element::ElementMatcher;
 use super::{ELEMENT, KEY, List, signed_count};
 use crate::access::View;
 use crate::argument::{Answer, SYNTAX, index_range, integer, into_reply, is};
+use crate::budget::{Budget, BudgetExceeded};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
 };
@@ -118,8 +119,9 @@ pub(super) const LPOS: Command = Command {
 fn lpos<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let search = Search::read(&args[3..])?;
     let list = view.data::<List>(args[1])?;
+    let matcher = ElementMatcher::new(args[2]);
     let indexes =
-        list.map_or(Vec::new(), |list| search.indexes(list, ElementMatcher::new(args[2])));
+        list.map_or(Ok(Vec::new()), |list| search.indexes(list, matcher, view.budget()))?;
     let mut indexes = indexes.into_iter().map(|index| Reply::Integer(index as i64));
     Ok(match search.count {
         Some(_) => Reply::Array(indexes.collect()),
@@ -163,7 +165,12 @@ impl Search {
         Ok(search)
     }
 
-    fn indexes(&self, list: &List, matcher: ElementMatcher<'_>) -> Vec<usize> {
+    fn indexes(
+        &self,
+        list: &List,
+        matcher: ElementMatcher<'_>,
+        budget: &Budget,
+    ) -> Result<Vec<usize>, BudgetExceeded> {
         let mut passed = 0;
         let count = match self.count {
             None => 1,
@@ -174,15 +181,15 @@ impl Search {
             passed += u64::from(equal);
             equal && passed > self.skip
         };
-        let last = list.len() - 1;
+        let (last, spent) = (list.len() - 1, |index| budget.spend_elements(1).map(|()| index));
         if self.backwards {
             let elements = list.iter().rev().enumerate().take(self.compared_max);
             let found = elements.filter(|(_, element)| chosen(matcher.matches(*element)));
-            found.map(|(index, _)| last - index).take(count).collect()
+            found.map(|(index, _)| last - index).take(count).map(spent).collect()
         } else {
             let elements = list.iter().enumerate().take(self.compared_max);
             let found = elements.filter(|(_, element)| chosen(matcher.matches(*element)));
-            found.map(|(index, _)| index).take(count).collect()
+            found.map(|(index, _)| index).take(count).map(spent).collect()
         }
     }
 }

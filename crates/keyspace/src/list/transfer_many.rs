@@ -167,6 +167,8 @@ impl<'a> MoveRequest<'a> {
         if self.exactly && len < self.count {
             return Ok(None);
         }
+        // Each is taken, turned into a text, and returned.
+        txn.budget().spend_elements(3 * self.count.min(len))?;
         let limit = node_limit(txn);
         let moved = if self.source == self.destination {
             // As one change: otherwise the list could be deleted in between, and lose its TTL.

@@ -135,7 +135,8 @@ pub(super) const FUNCTION: Command = Command {
             run: Run::Read(|view, _| {
                 let catalog = view.catalog();
                 let texts = catalog.libraries().values().map(|library| &library.code[..]);
-                Reply::Bulk(dump_libraries(texts).into())
+                let has_room = view.may_copy(texts.clone().map(<[u8]>::len).sum());
+                if has_room { Reply::Bulk(dump_libraries(texts).into()) } else { Reply::Null }
             }),
         },
         Command {
@@ -357,6 +358,9 @@ fn list<'v>(view: &'v View<'_>, args: Args<'_>) -> Reply<'v> {
         pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, name.as_bytes()))
     };
     let listed = catalog.libraries().iter().filter(|(name, _)| wanted(name));
+    if with_code && !view.may_copy(listed.clone().map(|(_, library)| library.code.len()).sum()) {
+        return Reply::Null;
+    }
     Reply::Array(listed.map(|(name, library)| describe(name, library, with_code)).collect())
 }
 

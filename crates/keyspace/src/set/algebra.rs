@@ -46,7 +46,9 @@ pub(super) const SINTER: Command = Command {
 
 fn sinter<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let sets = sets(view, &args[1..])?;
-    Ok(answer(intersection(&all_present(&sets), view.budget())?))
+    let (sets, budget) = (all_present(&sets), view.budget());
+    let reply = |member: StringValue<'v>| budget.spend_elements(1).map(|()| member.reply());
+    Ok(Reply::Set(intersection(&sets, budget)?.map(reply).collect::<Result<_, _>>()?))
 }
 
 pub(super) const SINTERSTORE: Command = Command {

@@ -71,6 +71,8 @@ fn spop_many(txn: &mut Txn<'_>, key: &[u8], count: &[u8]) -> Answer<'static> {
     if count == 0 {
         return Ok(Reply::Set(Vec::new()));
     }
+    // Each also has an index, and is looked up.
+    txn.budget().spend_elements(2 * count.min(set.len()))?;
     if count >= set.len() {
         let all = set.iter().map(|member| member.reply().into_owned()).collect();
         txn.remove(key);

@@ -93,7 +93,10 @@ fn xpending<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let group = group.ok_or_else(|| no_key_or_group(args[1], args[2]))?;
     Ok(match filter {
         Some(filter) => filter.list(group, view)?,
-        None => summary(group),
+        None => {
+            view.budget().spend_elements(3 * group.consumers().len())?;
+            summary(group)
+        }
     })
 }
 
@@ -166,6 +169,7 @@ impl<'a> Filter<'a> {
             .filter(|(_, pending)| self.idle_ms_min == 0 || since_ms(pending) >= self.idle_ms_min);
         let reply = |(id, pending): (Id, &'v Pending)| {
             view.budget().spend_bytes(cost::name_bytes(group.owner(pending).len()))?;
+            view.budget().spend_elements(5)?;
             Ok(Reply::Array(vec![
                 id.reply(),
                 Reply::Bulk(Cow::Borrowed(group.owner(pending))),

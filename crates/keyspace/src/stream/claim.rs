@@ -97,7 +97,7 @@ impl Claim {
                 Some(entry) if !self.just_id => {
                     cost::spend_on_entry(budget, log, &entry, Reading::First)?
                 }
-                _ => {}
+                _ => budget.spend_elements(1)?,
             }
             left -= 1;
             if left == 0 {
@@ -167,7 +167,7 @@ fn spend_on_ids(
     ids: &[Id],
     just_id: bool,
 ) -> Result<(), BudgetExceeded> {
-    if log.is_plain() && !cost::has_repeats(ids) {
+    if cost::are_free(budget, log, ids.len()) && !cost::has_repeats(ids) {
         return Ok(());
     }
     let mut named = BTreeSet::new();
@@ -311,7 +311,7 @@ fn xautoclaim(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let (group, log) = require_group(txn, args)?;
     let level = txn.keyspace.level();
     let claim = Claim { idle_ms_min, now_ms, at_ms: now_ms, count: None, just_id, level };
-    if !log.is_plain() {
+    if !cost::are_free(txn.budget(), log, count as usize) {
         claim.spend_on_scan(txn.budget(), group, log, start, count)?;
     }
     edit_group(txn, args, |group, log| {

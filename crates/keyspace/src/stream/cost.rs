@@ -3,8 +3,8 @@
 //! Three things multiply: an entry that a command returns again, a long name that is stored once but returned with
 //! many entries, and the search for many ids in a node that is far larger than usual.
 //!
-//! Invariant: unless something is read again, nothing is charged for a log that [`Log::is_plain`]. So writes, which
-//! have to add up their cost before they read, skip that for such a log.
+//! Invariant: unless something is read again, only the elements of the reply are charged for a log that
+//! [`Log::is_plain`]. So writes, which have to add up their cost before they read, skip that if they [`are_free`].
 
 use super::id::Id;
 use super::log::Log;
@@ -21,6 +21,14 @@ pub(super) const NODE_ELEMENTS_FREE: usize = 4_096;
 /// What the reply for an entry takes besides its fields, and for a field besides its text.
 pub(super) const ENTRY_BYTES: usize = 160;
 const FIELD_BYTES: usize = 96;
+
+/// The elements of the reply for an entry, beside two for each field.
+pub(super) const ENTRY_ELEMENTS: usize = 3;
+
+/// Whether the budget has enough for any `count` entries of a log, if each is read once.
+pub(super) fn are_free(budget: &Budget, log: &Log, count: usize) -> bool {
+    log.is_plain() && budget.has_elements(count.saturating_mul(2 * NODE_ELEMENTS_FREE))
+}
 
 /// Whether a command has read the same stream or entry before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +68,7 @@ pub(super) fn spend_on_entry(
     entry: &Entry<'_>,
     reading: Reading,
 ) -> Result<(), BudgetExceeded> {
+    budget.spend_elements(ENTRY_ELEMENTS + 2 * entry.len())?;
     match reading {
         Reading::First if log.is_plain() => Ok(()),
         Reading::First => budget.spend_bytes(entry.shared_name_lens().map(name_bytes).sum()),

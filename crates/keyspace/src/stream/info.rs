@@ -84,6 +84,10 @@ const STREAM: Command = Command {
 /// returns.
 const FULL_COUNT: usize = 10;
 
+/// About the elements of a reply for a group or a consumer, and for a pending entry.
+const DESCRIPTION_ELEMENTS: usize = 16;
+const PENDING_ELEMENTS: usize = 5;
+
 fn stream_info<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let stream = stream(view, args)?;
     let full = match &args[3..] {
@@ -115,6 +119,10 @@ fn stream_info<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
             let entries = stream.log.range(Id::MIN..=Id::MAX);
             let entries = range::entries(view, &stream.log, entries, Some(count))?;
             for (_, group) in stream.groups.iter() {
+                let owned: usize = group.consumers().map(|it| it.len().min(count)).sum();
+                let described = (1 + group.consumers().len()) * DESCRIPTION_ELEMENTS;
+                let listed = (owned + group.len().min(count)) * PENDING_ELEMENTS;
+                view.budget().spend_elements(described + listed)?;
                 for (_, pending) in group.pending_from(Id::MIN).take(count) {
                     view.budget().spend_bytes(cost::name_bytes(group.owner(pending).len()))?;
                 }
@@ -230,6 +238,7 @@ const GROUPS: Command = Command {
 
 fn groups_info<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let stream = stream(view, args)?;
+    view.budget().spend_elements(stream.groups.len() * DESCRIPTION_ELEMENTS)?;
     let about = |(name, group): (&'v [u8], &'v ConsumerGroup)| {
         let Progress { last_id, entries_read } = group.progress();
         Reply::Map(vec![
@@ -264,6 +273,7 @@ const CONSUMERS: Command = Command {
 fn consumers_info<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let stream = stream(view, args)?;
     let group = stream.groups.get(args[3]).ok_or_else(|| no_group(args[2], args[3]))?;
+    view.budget().spend_elements(group.consumers().len() * DESCRIPTION_ELEMENTS)?;
     let since = |time_ms: u64| view.now_ms().saturating_sub(time_ms) as i64;
     let about = |consumer: &'v Consumer| {
         let times = consumer.times();

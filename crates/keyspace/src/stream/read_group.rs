@@ -12,7 +12,7 @@ use super::read::{
     BLOCK, Budget, COUNT, MAXCOUNT, MAXSIZE, OPTIONS, Request, STREAMS, ids_after, needed_level,
     reply_or_null,
 };
-use super::{Stream, Unreported, range, read_group_cost, repeat, reply_size};
+use super::{Stream, Unreported, cost, range, read_group_cost, repeat, reply_size};
 use crate::access::{Txn, View};
 use crate::across::Spread;
 use crate::argument::{Answer, into_reply};
@@ -143,13 +143,14 @@ fn xreadgroup(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let request = Request::read(args, txn.now_ms())?;
     let [group, consumer] = request.reader.expect("checked for this command");
     read_group_cost::spend_on_names(txn.budget(), &request)?;
-    let (mut all_requested, mut are_plain) = (Vec::new(), true);
+    let (mut all_requested, mut are_free) = (Vec::new(), true);
+    let count = request.count.saturating_mul(request.streams().count());
     for (key, id) in request.streams() {
         let stream = txn.data::<Stream>(key)?;
         if stream.and_then(|stream| stream.groups.get(group)).is_none() {
             return Err(no_group(key, group));
         }
-        are_plain &= stream.is_some_and(|stream| stream.log.is_plain());
+        are_free &= stream.is_some_and(|stream| cost::are_free(txn.budget(), &stream.log, count));
         all_requested.push(match id {
             b">" => Requested::New,
             b"$" => {
@@ -173,7 +174,7 @@ fn xreadgroup(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
             },
         });
     }
-    if !are_plain || request.repeats_key() {
+    if !are_free || request.repeats_key() {
         read_group_cost::spend_on_entries(txn, &request, &all_requested)?;
     }
     read_group_cost::spend_on_deliveries(txn, &request, &all_requested)?;

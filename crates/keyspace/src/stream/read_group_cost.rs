@@ -138,6 +138,8 @@ impl Forecast<'_> {
                 }
             } else if reading == Reading::Again {
                 self.budget.spend_bytes(cost::ENTRY_BYTES)?;
+            } else {
+                self.budget.spend_elements(cost::ENTRY_ELEMENTS)?;
             }
         }
         Ok(returned.reply_bytes)

@@ -109,7 +109,7 @@ pub(super) const ZDIFF: Command = Command {
 
 fn combine<'v>(view: &'v View<'_>, args: Args<'_>, form: Form) -> Answer<'v> {
     let query = Query::read(view, &args[1..], form)?;
-    let pairs = query.run(form.operation);
+    let pairs = query.run(form.operation, view.budget())?;
     Ok(if query.with_scores {
         Reply::FlatPairs(
             pairs.iter().map(|(member, score)| (member.reply(), Reply::Double(*score))).collect(),
@@ -210,7 +210,7 @@ pub(super) const ZDIFFSTORE: Command = Command {
 fn combine_store(txn: &mut Txn<'_>, args: Args<'_>, form: Form) -> Answer<'static> {
     let query = Query::read(txn, &args[2..], Form { stores: true, ..form })?;
     txn.budget().spend_memory(query.scratch_len(form.operation) * SCRATCH_BYTES)?;
-    let result = build(txn, &query.run(form.operation))?;
+    let result = build(txn, &query.run(form.operation, txn.budget())?)?;
     Ok(store(txn, args[1], result))
 }
 
@@ -338,17 +338,26 @@ impl<'v> Query<'v> {
     }
 
     /// The result, in order.
-    fn run(&self, operation: Operation) -> Vec<(StringValue<'v>, f64)> {
+    fn run(
+        &self,
+        operation: Operation,
+        budget: &Budget,
+    ) -> Result<Vec<(StringValue<'v>, f64)>, BudgetExceeded> {
         let mut pairs = match operation {
             Operation::Union => self.union(),
-            Operation::Inter => self.intersection().collect(),
+            // Its size is not known before. Each member is here, and in a reply.
+            Operation::Inter => {
+                let elements = 1 + usize::from(self.with_scores);
+                let spent = |pair| budget.spend_elements(elements).map(|()| pair);
+                self.intersection().map(spent).collect::<Result<_, _>>()?
+            }
             Operation::Diff => self.difference(),
         };
         pairs.sort_unstable_by(|(left, left_score), (right, right_score)| {
             let by_score = left_score.partial_cmp(right_score).expect("NaN was made zero");
             by_score.then_with(|| compare(*left, *right))
         });
-        pairs
+        Ok(pairs)
     }
 
     fn union(&self) -> Vec<(StringValue<'v>, f64)> {

@@ -14,7 +14,6 @@ use crate::events::{Class, Events, Notifier};
 use crate::psync::{self, Repeat};
 use crate::put_back::PutBack;
 use crate::timeout::timeout_ms;
-use crate::value::WrongType;
 
 const END: Arg =
     Arg::new("where", ArgKind::OneOf(&[Arg::keyword("min", "MIN"), Arg::keyword("max", "MAX")]));
@@ -277,7 +276,7 @@ fn pop_from(
     keys: &[&[u8]],
     end: End,
     count: usize,
-) -> Result<Option<(Reply<'static>, Popped)>, WrongType> {
+) -> Result<Option<(Reply<'static>, Popped)>, Reply<'static>> {
     for key in keys {
         let popped = pop(txn, key, end, count)?;
         if !popped.is_empty() {
@@ -288,7 +287,8 @@ fn pop_from(
 }
 
 /// Removes up to `count` members from an end.
-fn pop(txn: &mut Txn<'_>, key: &[u8], end: End, count: usize) -> Result<Popped, WrongType> {
+fn pop(txn: &mut Txn<'_>, key: &[u8], end: End, count: usize) -> Result<Popped, Reply<'static>> {
+    txn.spend_on_popped::<Zset>(key, (count, 2), |zset| zset.len())?;
     let popped = txn.edit::<Zset, _>(key, |zset| {
         let len = zset.len();
         let count = count.min(len);

@@ -25,6 +25,7 @@ mod random_log;
 mod repeated_modules;
 mod replicas;
 mod reply;
+mod reply_memory;
 mod reply_sizes;
 mod scans;
 mod sets;

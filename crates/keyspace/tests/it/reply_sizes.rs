@@ -69,7 +69,7 @@ fn it_is_about_that_of_the_reply() {
         let expected = world.keyspace.reply_bytes(&call).unwrap_or_else(|| {
             let mut draft = PartDraft::new(world.keyspace.clone());
             draft.begin(Clock { now_ms: world.now_ms, seed: 1 }, None);
-            draft.reply_bytes(&call)
+            draft.reply_bytes(&call, 0)
         });
         let mut encoded = bytes::BytesMut::new();
         let reply = world.run(&args);

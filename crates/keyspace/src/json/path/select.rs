@@ -59,6 +59,8 @@ pub(super) fn values<'d>(
     let mut found = Vec::new();
     Search { root, effort, steps: Vec::new() }.walk(root, selectors, &mut |node, _| {
         effort.spend_bytes(FOUND_BYTES)?;
+        // Most commands reply to each.
+        effort.spend_elements(1)?;
         found.push(node);
         if found.len() > FOUND_MAX { Err(LimitExceeded::Values) } else { Ok(()) }
     })?;
@@ -82,6 +84,7 @@ pub(super) fn locations(
             Step::Index(_) => STEP_BYTES,
         });
         effort.spend_bytes(FOUND_BYTES + bytes.sum::<usize>())?;
+        effort.spend_elements(steps.len())?;
         found.steps.extend(steps.iter().map(|step| match *step {
             Step::Name(name) => Step::Name(name.into()),
             Step::Index(index) => Step::Index(index),
