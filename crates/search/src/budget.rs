@@ -64,8 +64,8 @@ pub struct Budget {
     steps: Cell<u64>,
     bytes: Cell<usize>,
     until: Option<Deadline>,
-    /// Its caller has allowed fewer bytes than [`BYTES_MAX`].
-    is_narrowed: bool,
+    /// What is left of the memory that its caller has for it.
+    room_bytes: Cell<usize>,
     is_cancelled: Option<Box<dyn Fn() -> bool>>,
 }
 
@@ -94,7 +94,7 @@ impl Budget {
     /// The same budget with at most so many bytes. Beyond them it fails with [`Error::TooLarge`].
     #[must_use]
     pub fn within(self, bytes: usize) -> Budget {
-        Budget { bytes: Cell::new(bytes.min(BYTES_MAX)), is_narrowed: bytes < BYTES_MAX, ..self }
+        Budget { room_bytes: Cell::new(bytes), ..self }
     }
 
     /// The same budget, which fails with [`Error::Interrupted`] within a millisecond when this says so.
@@ -106,7 +106,7 @@ impl Budget {
     /// The same without the clock, for what all replicas have to agree on.
     pub(crate) fn counted() -> Budget {
         let (steps, bytes) = (Cell::new(STEPS_MAX), Cell::new(BYTES_MAX));
-        Budget { steps, bytes, until: None, is_narrowed: false, is_cancelled: None }
+        Budget { steps, bytes, until: None, room_bytes: Cell::new(usize::MAX), is_cancelled: None }
     }
 
     /// A few milliseconds, for a first attempt that is repeated elsewhere if it needs more.
@@ -144,18 +144,23 @@ impl Budget {
 
     /// Counts bytes that are kept until the query ends, and the steps to make them.
     pub(crate) fn keep(&self, bytes: usize) -> Result<()> {
-        let left = self.bytes.get().checked_sub(bytes).ok_or_else(|| match self.is_narrowed {
-            true => Error::TooLarge,
-            false => {
-                "ERR the query needs more than 512 MB: ask for fewer results or fields, or narrow it with a filter".into()
-            }
-        })?;
+        let left = self.bytes.get().checked_sub(bytes).ok_or(
+            "ERR the query needs more than 512 MB: ask for fewer results or fields, or narrow it with a filter",
+        )?;
+        self.take_room(bytes)?;
         self.bytes.set(left);
         self.spend(bytes as u64 / 4)
     }
 
+    /// Counts memory that only the caller's room limits.
+    pub(crate) fn take_room(&self, bytes: usize) -> Result<()> {
+        self.room_bytes.set(self.room_bytes.get().checked_sub(bytes).ok_or(Error::TooLarge)?);
+        Ok(())
+    }
+
     /// Returns bytes that are no longer kept.
     pub(crate) fn release(&self, bytes: usize) {
+        self.room_bytes.set(self.room_bytes.get().saturating_add(bytes));
         self.bytes.set(self.bytes.get() + bytes);
     }
 }

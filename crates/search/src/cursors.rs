@@ -80,6 +80,16 @@ impl CursorRequest {
         wire::encode(self)
     }
 
+    /// The memory of an encoded request once it is decoded.
+    pub fn decoded_bytes(encoded: &[u8]) -> usize {
+        encoded.len() + wire::weight::<CursorRequest>(encoded)
+    }
+
+    /// The memory that [`CursorRequest::reply`] takes beside the copies of the answer's bytes.
+    pub fn overhead_bytes(answer: &[u8]) -> usize {
+        wire::weight::<Page>(answer) * wire::WEIGHTS_WITH_REPLY
+    }
+
     /// The client's reply, from the answer of [`Cursors::run`].
     pub fn reply(&self, answer: &[u8], protocol: Protocol) -> Result<Reply<'static>> {
         let Page { rows, has_more } = wire::decode(answer)?;

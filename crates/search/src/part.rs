@@ -213,6 +213,11 @@ impl Part {
     pub fn decode(bytes: &[u8]) -> Result<Part> {
         wire::decode(bytes)
     }
+
+    /// The memory that joining an encoded part takes beside the copies of its bytes.
+    pub fn overhead_bytes(bytes: &[u8]) -> usize {
+        wire::weight::<Part>(bytes) * wire::WEIGHTS_WITH_REPLY
+    }
 }
 
 impl Wire for Body {
@@ -249,5 +254,14 @@ impl Wire for Body {
             6 => Body::Definitions(Wire::take(bytes)?, Wire::take(bytes)?),
             _ => return None,
         })
+    }
+
+    fn weigh(bytes: &mut &[u8]) -> Option<usize> {
+        let weigh = match bytes.first()? {
+            3 => Vec::<Hits>::weigh,
+            4 => Vec::<Group>::weigh,
+            _ => return Body::take(bytes).map(|_| 0),
+        };
+        bytes.split_off_first().and_then(|_| weigh(bytes))
     }
 }

@@ -167,6 +167,25 @@ impl Wire for Value {
     fn take(bytes: &mut &[u8]) -> Option<Value> {
         Value::take_within(bytes, DEPTH_MAX)
     }
+
+    fn weigh(bytes: &mut &[u8]) -> Option<usize> {
+        // The items of a list follow its length, however deep it is nested.
+        let (mut left, mut weight) = (1_u64, 0);
+        while left > 0 {
+            left -= 1;
+            weight += match bytes.split_off_first()? {
+                0 => 0,
+                1 => f64::weigh(bytes)?,
+                2 => Bytes::weigh(bytes)?,
+                3 => {
+                    left = left.checked_add(u64::take(bytes)?)?;
+                    0
+                }
+                _ => return None,
+            } + if left > 0 { size_of::<Value>() } else { 0 };
+        }
+        Some(weight)
+    }
 }
 
 /// A number as Redis' query engine prints it: an integer in full, another one as C's `%.12g`.

@@ -10,6 +10,27 @@ pub(crate) trait Wire: Sized {
 
     /// Reads it from the start of `bytes`, and advances them.
     fn take(bytes: &mut &[u8]) -> Option<Self>;
+
+    /// Skips it. Returns about what it would allocate beside its texts, which for short values is far more than those.
+    fn weigh(bytes: &mut &[u8]) -> Option<usize> {
+        Self::take(bytes).map(|_| 0)
+    }
+}
+
+/// What an allocation takes beside its content.
+pub(crate) const ALLOCATION_BYTES: usize = 24;
+
+/// Values take this many times their [weight](Wire::weigh) while a reply is made of them.
+pub(crate) const WEIGHTS_WITH_REPLY: usize = 3;
+
+/// [`Wire::weigh`] for a whole encoding. Nothing if it is malformed, which its decoding will say.
+pub(crate) fn weight<T: Wire>(mut bytes: &[u8]) -> usize {
+    T::weigh(&mut bytes).unwrap_or(0)
+}
+
+/// [`Wire::weigh`] for the field that a function selects.
+pub(crate) fn weigh_field<S, T: Wire>(_: fn(&S) -> &T, bytes: &mut &[u8]) -> Option<usize> {
+    T::weigh(bytes)
 }
 
 pub(crate) fn encode(value: &impl Wire) -> Vec<u8> {
@@ -33,6 +54,10 @@ macro_rules! wire_struct {
 
             fn take(bytes: &mut &[u8]) -> Option<$name> {
                 Some($name { $($field: $crate::wire::Wire::take(bytes)?),* })
+            }
+
+            fn weigh(bytes: &mut &[u8]) -> Option<usize> {
+                Some(0 $(+ $crate::wire::weigh_field(|it: &$name| &it.$field, bytes)?)*)
             }
         }
     };
@@ -105,6 +130,11 @@ impl Wire for Bytes {
         let len = usize::try_from(u64::take(bytes)?).ok()?;
         Some(bytes.split_off(..len)?.into())
     }
+
+    fn weigh(bytes: &mut &[u8]) -> Option<usize> {
+        let len = usize::try_from(u64::take(bytes)?).ok()?;
+        bytes.split_off(..len).map(|_| ALLOCATION_BYTES)
+    }
 }
 
 impl<T: Wire> Wire for Option<T> {
@@ -116,7 +146,13 @@ impl<T: Wire> Wire for Option<T> {
     fn take(bytes: &mut &[u8]) -> Option<Option<T>> {
         if bool::take(bytes)? { T::take(bytes).map(Some) } else { Some(None) }
     }
+
+    fn weigh(bytes: &mut &[u8]) -> Option<usize> {
+        if bool::take(bytes)? { T::weigh(bytes) } else { Some(0) }
+    }
 }
+
+const RESERVED_ITEMS_MAX: usize = 1024;
 
 impl<T: Wire> Wire for Vec<T> {
     fn put(&self, out: &mut Vec<u8>) {
@@ -125,7 +161,17 @@ impl<T: Wire> Wire for Vec<T> {
     }
 
     fn take(bytes: &mut &[u8]) -> Option<Vec<T>> {
-        (0..u64::take(bytes)?).map(|_| T::take(bytes)).collect()
+        let len = usize::try_from(u64::take(bytes)?).ok()?;
+        // A malformed length must not allocate much.
+        let mut items = Vec::with_capacity(len.min(RESERVED_ITEMS_MAX));
+        for _ in 0..len {
+            items.push(T::take(bytes)?);
+        }
+        Some(items)
+    }
+
+    fn weigh(bytes: &mut &[u8]) -> Option<usize> {
+        (0..u64::take(bytes)?).map(|_| Some(size_of::<T>() + T::weigh(bytes)?)).sum()
     }
 }
 
@@ -137,5 +183,9 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
 
     fn take(bytes: &mut &[u8]) -> Option<(A, B)> {
         Some((A::take(bytes)?, B::take(bytes)?))
+    }
+
+    fn weigh(bytes: &mut &[u8]) -> Option<usize> {
+        Some(A::weigh(bytes)? + B::weigh(bytes)?)
     }
 }

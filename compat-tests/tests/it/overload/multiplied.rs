@@ -27,6 +27,67 @@ fn a_reply_is_not_built_without_the_memory_for_it() {
     assert!(node.process.peak_bytes() < 200 * MB as u64, "{}", node.process.peak_bytes());
 }
 
+/// Runs a command for each number up to `count`, which is `n` in its arguments.
+fn repeat(client: &mut Client, count: usize, args: &str) {
+    for first in (1..=count).step_by(50_000) {
+        let script = format!("for n = {first}, {} do redis.call({args}) end", first + 49_999);
+        assert_eq!(client.call(&["EVAL", &script, "0"]), Value::Null);
+    }
+}
+
+fn call(client: &mut Client, line: &str) -> Value {
+    client.call(&line.split(' ').collect::<Vec<_>>())
+}
+
+#[test]
+fn nor_is_one_of_very_many_short_elements() {
+    let node = Standalone::start(&["memory-limit=200mb", "fsync=no"]);
+    let mut client = node.client();
+    repeat(&mut client, 400_000, "'geoadd', 'places', 1, n / 1e6, n");
+    repeat(&mut client, 50_000, &format!("'rpush', 'list'{}", ", 1".repeat(100)));
+    repeat(&mut client, 50_000, "'xadd', 'stream', n, 'f', 'v'");
+    for group in 0..10 {
+        call(&mut client, &format!("XGROUP CREATE stream {group} 0"));
+        assert!(
+            !call(&mut client, &format!("XREADGROUP GROUP {group} c STREAMS stream >")).is_error()
+        );
+    }
+    for line in [
+        "GEORADIUS places 1 0 900 km WITHCOORD WITHDIST WITHHASH",
+        "GEORADIUS_RO places 1 0 900 km WITHCOORD WITHDIST WITHHASH",
+        "XINFO STREAM stream FULL COUNT 0",
+        "LPOP list 5000000",
+        "EVAL redis.call('rpush','list',1)return#redis.call('lrange','list',0,-1) 0",
+    ] {
+        let reply = call(&mut client, line);
+        assert!(is_oom(&reply), "{line}: {:.200}", reply.to_string());
+        assert!(
+            node.process.peak_bytes() < 200 * MB as u64,
+            "{line}: {}",
+            node.process.peak_bytes()
+        );
+    }
+    assert_eq!(call(&mut client, "LPOP list 100000").items().len(), 100_000);
+    assert_eq!(call(&mut client, "GEORADIUS places 1 0 900 km COUNT 9 ANY").items().len(), 9);
+}
+
+#[test]
+fn nor_is_that_of_a_query_with_many_columns() {
+    let node = Standalone::start(&["memory-limit=300mb", "fsync=no"]);
+    let mut client = node.client();
+    call(&mut client, "FT.CREATE i SCHEMA n NUMERIC");
+    repeat(&mut client, 50_000, "'hset', n, 'n', n");
+    for first in ["LOAD 1 @n", "GROUPBY 1 @n"] {
+        let query = |columns| {
+            let steps = (0..columns).map(|column| format!(" APPLY @n AS c{column}"));
+            format!("FT.AGGREGATE i * {first}{}", steps.collect::<String>())
+        };
+        assert_eq!(call(&mut client, &query(3)).items().len(), 50_001, "{first}");
+        assert!(is_oom(&call(&mut client, &query(35))), "{first}");
+        assert!(node.process.peak_bytes() < 300 * MB as u64, "{}", node.process.peak_bytes());
+    }
+}
+
 fn block_on(client: &mut Client, keys: usize) -> Value {
     let keys = (0..keys).map(|key| key.to_string());
     client

@@ -268,6 +268,11 @@ pub(crate) static INTERNAL_COMMANDS: &[Command] = &[
             ..PART
         },
         run: Run::Read(|view, args| {
+            if let Err(exceeded) =
+                view.budget().take_room(search::CursorRequest::decoded_bytes(args[1]))
+            {
+                return exceeded.into();
+            }
             let indexes = &view.keyspace.indexes;
             let bytes_max = indexes.limit().cursors_bytes;
             let page = indexes.cursors.lock().run(args[1], view.now_ms(), bytes_max);

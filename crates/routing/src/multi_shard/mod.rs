@@ -237,6 +237,9 @@ impl ShardClient {
         }
         let broken = || Value::Error("ERR another node sent a malformed reply".into());
         let bytes = response.out.len();
+        if self.room.for_elements(bytes, response.out.start()).await.is_err() {
+            return (Ok(Value::Error(NoRoom::TEXT.into())), 0);
+        }
         let answer = self.room.work(bytes, || response.into_replies().next()).await;
         (Ok(answer.unwrap_or_else(broken)), bytes)
     }

@@ -16,6 +16,12 @@ const FIRST_BYTES: usize = 1 << 20;
 /// parts are there: until then, this process may need that memory to compute one of them.
 const COPIES: usize = 3;
 
+/// What an element of a part takes beside its text: decoded, and in the joined reply.
+const ELEMENT_BYTES: usize = 128;
+
+/// The headers of a part's arrays end within so many bytes.
+const HEADERS_BYTES_MAX: usize = 64;
+
 /// A request is held in its segment, and in one copy that comes and goes: encoded, as a message, or decoded. While it
 /// is made, so are its rows.
 const REQUEST_COPIES: usize = 2;
@@ -42,6 +48,8 @@ pub(super) struct SharedRoom {
     /// How many parts are on their way, and the size of those that have arrived since none was.
     awaited: AtomicUsize,
     arrived_bytes: AtomicUsize,
+    /// For the elements of all parts so far.
+    elements_bytes: AtomicUsize,
 }
 
 impl SharedRoom {
@@ -51,13 +59,31 @@ impl SharedRoom {
             None => (memory.nothing(Account::Replies), memory.free_room_bytes()),
         };
         let (memory, reserved) = (memory.clone(), Mutex::new(reserved));
-        let (awaited, arrived_bytes) = Default::default();
-        SharedRoom { memory, shards: shards.max(1), reserved, awaited, arrived_bytes }
+        let (awaited, arrived_bytes, elements_bytes) = Default::default();
+        SharedRoom {
+            memory,
+            shards: shards.max(1),
+            reserved,
+            awaited,
+            arrived_bytes,
+            elements_bytes,
+        }
     }
 
     /// Counts a part as on its way until [`SharedRoom::end_part`].
     pub(super) fn begin_part(&self) {
         self.awaited.fetch_add(1, Relaxed);
+    }
+
+    /// Waits for the memory to decode a part of so many bytes, which has this beginning.
+    pub(super) async fn for_elements(&self, bytes: usize, start: &[u8]) -> Result<(), NoRoom> {
+        if bytes <= QUICK_BYTES_MAX {
+            return Ok(());
+        }
+        let added = announced_elements(start).min(bytes) * ELEMENT_BYTES;
+        self.elements_bytes.fetch_add(added, Relaxed);
+        let (held, _) = &mut *self.reserved.lock().await;
+        held.grow(held.bytes() + added).await
     }
 
     /// Counts a part that has arrived, with so many bytes. The last one waits for the memory to join them.
@@ -73,7 +99,9 @@ impl SharedRoom {
         let (held, _) = &mut *self.reserved.lock().await;
         held.set_resident(all_bytes);
         if is_last {
-            let grown = held.grow(all_bytes.saturating_mul(COPIES)).await;
+            let grown = held
+                .grow(all_bytes.saturating_mul(COPIES) + self.elements_bytes.load(Relaxed))
+                .await;
             // They may be dropped at any time now.
             held.set_resident(0);
             return grown;
@@ -93,18 +121,32 @@ impl SharedRoom {
         Ok(*room)
     }
 
-    /// Waits for the memory to send the joined parts on, and then lets `make` turn them into a request. They have so
-    /// many bytes, and the parts are dropped.
-    pub(super) async fn for_request<T>(
+    /// Waits for the memory to decode parts of so many bytes and to reply with them, which takes `overhead_bytes`
+    /// beside the copies of their texts.
+    pub(super) async fn for_decoded(
         &self,
         bytes: usize,
+        overhead_bytes: usize,
+    ) -> Result<(), NoRoom> {
+        let (held, _) = &mut *self.reserved.lock().await;
+        held.set_resident(bytes);
+        let grown = held.grow(bytes.saturating_mul(COPIES).saturating_add(overhead_bytes)).await;
+        held.set_resident(0);
+        grown
+    }
+
+    /// Waits for the memory to send the joined parts on, and then lets `make` turn them into a request. They have so
+    /// many bytes, beside those that stay for the reply, and the parts are dropped.
+    pub(super) async fn for_request<T>(
+        &self,
+        (bytes, reply_bytes): (usize, usize),
         make: impl FnOnce() -> T,
     ) -> Result<T, NoRoom> {
         let (held, _) = &mut *self.reserved.lock().await;
         held.set_resident(bytes);
-        held.grow(bytes.saturating_mul(REQUEST_COPIES + 1)).await?;
+        held.grow(bytes.saturating_mul(REQUEST_COPIES + 1) + reply_bytes).await?;
         let request = make();
-        held.resize(bytes * REQUEST_COPIES);
+        held.resize(bytes * REQUEST_COPIES + reply_bytes);
         Ok(request)
     }
 
@@ -125,6 +167,19 @@ impl SharedRoom {
     }
 }
 
+/// The length of the array with which a reply begins, or of the one after the cursor of SCAN.
+fn announced_elements(start: &[u8]) -> usize {
+    let lines: Vec<&[u8]> =
+        start[..start.len().min(HEADERS_BYTES_MAX)].split(|byte| *byte == b'\n').take(4).collect();
+    let len = |line: &[u8]| str::from_utf8(line.strip_prefix(b"*")?).ok()?.trim_end().parse().ok();
+    match lines[..] {
+        [b"*2\r", _, cursor, keys] if cursor.trim_ascii_end().iter().all(u8::is_ascii_digit) => {
+            len(keys).unwrap_or(2)
+        }
+        _ => lines.first().and_then(|line| len(line)).unwrap_or(0),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
@@ -132,6 +187,13 @@ mod tests {
     use super::*;
 
     const MB: usize = 1 << 20;
+
+    #[test]
+    fn the_elements_of_a_part_are_known_from_its_beginning() {
+        let starts =
+            ["*70\r\n$1\r\n", "*2\r\n$1\r\n0\r\n*80\r\n", "*2\r\n$9\r\na\n*80\r\n", "$3\r\n*90"];
+        assert_eq!(starts.map(|start| announced_elements(start.as_bytes())), [70, 80, 2, 0]);
+    }
 
     #[tokio::test]
     async fn the_room_for_the_parts_leaves_memory_to_compute_one_of_them() {

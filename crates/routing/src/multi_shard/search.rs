@@ -34,6 +34,9 @@ const CROWDED_DELAY_MIN: Duration = Duration::from_secs(1);
 const CROWDED_DELAY_MAX: Duration = Duration::from_secs(8);
 const CROWDED_BYTES_MIN: usize = 4 * SMALL_BYTES_MAX;
 
+/// The memory for the coordinator's steps of a query, at its first attempt on another thread.
+const STEPS_BYTES_MIN: usize = 1 << 20;
+
 /// The key whose shard keeps the cursors.
 const CURSORS_KEY: &[u8] = b"";
 
@@ -162,10 +165,11 @@ impl Searching {
                 Ok(Ok(Joined::Reply(reply))) => return Ok(reply),
                 Ok(Ok(Joined::Cursor(mut later))) => {
                     let bytes = copying(self.bytes, || later.request.rows_bytes()).max(self.bytes);
+                    let first_bytes = copying(self.bytes, || later.reply_bytes());
                     // Clients keep it in a signed integer, or in a double.
                     later.request.id = random_u64() >> 11 | 1;
                     let make = || self.encode_for_cursors(&mut later.request);
-                    let request = self.client.room.for_request(bytes, make).await;
+                    let request = self.client.room.for_request((bytes, first_bytes), make).await;
                     self.ask_cursors(request.map_err(|_| Error::TooLarge)?).await?;
                     return Ok(later.reply(self.searcher.protocol));
                 }
@@ -235,26 +239,45 @@ impl Searching {
     ) -> Join {
         let (Searcher { protocol, may_read, .. }, memory) =
             (&self.searcher, self.client.router.shard.memory());
-        let quickly = || join(request, (round, &answers), (*protocol, may_read), &Budget::quick());
+        let quickly = || {
+            join(
+                request,
+                (round, &answers),
+                (*protocol, may_read),
+                &Budget::quick().within(SMALL_BYTES_MAX),
+            )
+        };
         match (self.bytes <= QUICK_BYTES_MAX).then(quickly) {
-            None | Some(Err(Error::TooLong)) => {}
+            None | Some(Err(Error::TooLong | Error::TooLarge)) => {}
             Some(joined) => return joined,
         }
-        let turn = memory.turn(Lane::Search).await;
-        let (round, protocol, may_read) = (round.clone(), *protocol, may_read.clone());
-        let owned: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
-        // What exceeds the parts is not reserved, and each thread of the lane may take as much.
-        let bytes_max = 2 * self.bytes + memory.plan().work_bytes;
-        turn.run(move || {
-            let args: Vec<&[u8]> = owned.iter().map(Vec::as_slice).collect();
-            join(
-                &Request::parse(&args)?,
-                (&round, &answers),
-                (protocol, &may_read),
-                &Budget::full().within(bytes_max),
-            )
-        })
-        .await
+        let (room, answers) = (&self.client.room, Arc::new(answers));
+        let weighed = answers.clone();
+        let weigh = move || {
+            let parts = weighed.iter().filter_map(|(_, answer)| bytes_of(answer).ok());
+            parts.map(Part::overhead_bytes).sum::<usize>()
+        };
+        let overhead_bytes = room.work(self.bytes, weigh).await;
+        let args: Arc<Vec<Vec<u8>>> = Arc::new(args.iter().map(|arg| arg.to_vec()).collect());
+        // For what its steps add to the parts. It cannot tell that, so it is repeated with more until it fits.
+        let mut steps_bytes = STEPS_BYTES_MIN;
+        loop {
+            let grown = room.for_decoded(self.bytes, overhead_bytes + steps_bytes).await;
+            grown.map_err(|NoRoom| Error::TooLarge)?;
+            let (round, protocol, may_read) = (round.clone(), *protocol, may_read.clone());
+            // Groups are counted again while they are merged, though they only move.
+            let bytes_max = self.bytes + overhead_bytes / 2 + steps_bytes;
+            let (args, answers) = (args.clone(), answers.clone());
+            let joining = move || {
+                let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+                let (request, budget) = (Request::parse(&args)?, Budget::full().within(bytes_max));
+                join(&request, (&round, &answers), (protocol, &may_read), &budget)
+            };
+            match memory.turn(Lane::Search).await.run(joining).await {
+                Err(Error::TooLarge) => steps_bytes = steps_bytes.saturating_add(bytes_max),
+                joined => return joined,
+            }
+        }
     }
 
     /// Does what shards wait for. Returns whether the logs of all have passed the time of the request.
@@ -288,6 +311,11 @@ impl Searching {
         let mut request = CursorRequest::parse(args)?;
         let page = self.ask_cursors(self.encode_for_cursors(&mut request)).await?;
         self.bytes = page.len();
+        if page.len() > QUICK_BYTES_MAX {
+            let overhead_bytes = copying(page.len(), || CursorRequest::overhead_bytes(&page));
+            let grown = self.client.room.for_decoded(page.len(), overhead_bytes).await;
+            grown.map_err(|NoRoom| Error::TooLarge)?;
+        }
         copying(page.len(), || request.reply(&page, self.searcher.protocol))
     }
 

@@ -34,6 +34,11 @@ pub struct Later {
 }
 
 impl Later {
+    /// About the memory of the first page, with its reply.
+    pub fn reply_bytes(&self) -> usize {
+        self.first.iter().map(Row::bytes).sum::<usize>() * (1 + crate::wire::WEIGHTS_WITH_REPLY)
+    }
+
     /// The reply, for which the request has to have succeeded.
     pub fn reply(&self, protocol: Protocol) -> Reply<'static> {
         page(&self.first, self.request.id, protocol)

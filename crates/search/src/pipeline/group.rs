@@ -165,6 +165,10 @@ impl Wire for BTreeMap<Value, u64> {
     fn take(bytes: &mut &[u8]) -> Option<Self> {
         Some(Vec::take(bytes)?.into_iter().collect())
     }
+
+    fn weigh(bytes: &mut &[u8]) -> Option<usize> {
+        Vec::<(Value, u64)>::weigh(bytes)
+    }
 }
 
 impl State {

@@ -146,7 +146,10 @@ impl Table {
                     for mut row in std::mem::take(&mut self.rows) {
                         let before = row.bytes();
                         if run_on_row(std::slice::from_ref(step), &mut row, budget)? {
-                            budget.keep(row.bytes().saturating_sub(before))?;
+                            let added = row.bytes().saturating_sub(before);
+                            budget.keep(added)?;
+                            // The reply and its encoding have the text too, and larger elements.
+                            budget.take_room(3 * added)?;
                             self.rows.push(row);
                         } else {
                             self.total -= 1;
