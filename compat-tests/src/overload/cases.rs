@@ -50,7 +50,7 @@ const fn holding(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 40] = [
+pub const CASES: [Case; 41] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -108,10 +108,13 @@ pub const CASES: [Case; 40] = [
     case("places", "60 slow readers GEORADIUS 10 MB", places),
     case("indentations", "12 slow readers JSON.GET 400 KB, indented to 42 MB", indentations),
     case("comparisons", "12 clients ask for the LCS of two strings of 8 KB", |load| {
-        comparisons(load, false)
+        comparisons(load, Company::None)
+    }),
+    case("piped-comparisons", "they do so in a pipeline, between two writes", |load| {
+        comparisons(load, Company::Pipeline)
     }),
     holding(case("multi-comparisons", "they do so in MULTI, after a write", |load| {
-        comparisons(load, true)
+        comparisons(load, Company::Transaction)
     })),
     case("flood", "50 clients SET 100 KB 200 times", flood),
     case("half-sent", "20 clients send half of a value of 50 MB", half_sent),
@@ -382,17 +385,25 @@ fn indentations(load: &Load) {
     });
 }
 
-fn comparisons(load: &Load, are_among_writes: bool) {
+/// How a long read is sent together with writes.
+#[derive(Clone, Copy)]
+enum Company {
+    None,
+    Pipeline,
+    Transaction,
+}
+
+fn comparisons(load: &Load, company: Company) {
     let (first, second) = ("ab".repeat(4000), "ba".repeat(4000));
     load.ports.connect(0).call(&["MSET", "{text}1", &first, "{text}2", &second]);
     load.clients(load.scaled(12), |client, _| {
-        let compare = ["LCS", "{text}1", "{text}2"];
-        if are_among_writes {
-            client.send_all([&["MULTI"][..], &["SET", "{text}3", "1"], &compare]);
-            (0..3).for_each(|_| drop(client.success()));
-        }
-        let reply = client.call(if are_among_writes { &["EXEC"][..] } else { &compare });
-        assert_eq!(reply.bytes, 7999);
+        let (compare, write) = (&["LCS", "{text}1", "{text}2"][..], &["INCR", "{text}3"][..]);
+        let sent = match company {
+            Company::None => client.send_all([compare]),
+            Company::Pipeline => client.send_all([write, compare, write]),
+            Company::Transaction => client.send_all([&["MULTI"], write, compare, &["EXEC"]]),
+        };
+        assert_eq!((0..sent).map(|_| client.success().bytes).max(), Some(7999));
     });
 }
 

@@ -4,14 +4,18 @@
 //! of locks cannot deadlock. The only exception is a single read without keys (SCAN, KEYS): it
 //! locks one slot after the other while it runs, and never two at a time.
 
-use parking_lot::MutexGuard;
+use std::cell::Cell;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::access::KeyRef;
 use crate::command::{Coverage, DatabaseCommand, Flags, Keys, Run};
 use crate::generic::reads_other_slots;
 use crate::keyspace::{Call, Keyspace};
+use crate::long_work::lock_quickly;
 use crate::number;
 use crate::once::KEPT_REPLIES;
+use crate::room::{Lack, Room};
 use crate::slot::{SLOTS, slot_of};
 use crate::slot_data::SlotData;
 
@@ -86,16 +90,44 @@ pub(crate) enum Locks<'a> {
     SlotBySlot,
 }
 
+/// A way to lock a slot. `None`: it is left out.
+trait Lock<'a>: Fn(&'a Mutex<SlotData>) -> Option<MutexGuard<'a, SlotData>> {}
+
+impl<'a, F: Fn(&'a Mutex<SlotData>) -> Option<MutexGuard<'a, SlotData>>> Lock<'a> for F {}
+
 impl<'a> Locks<'a> {
     /// Locks the slots that `calls` access.
     pub(crate) fn take(keyspace: &'a Keyspace, calls: &[Call<'_>]) -> Locks<'a> {
+        Locks::take_by(keyspace, calls, &|data| Some(keyspace.long_work.lock(data)))
+    }
+
+    /// The same for reads. A quick one does not wait for a long write, since all clients of its thread would.
+    #[inline]
+    pub(crate) fn take_within(
+        keyspace: &'a Keyspace,
+        calls: &[Call<'_>],
+        room: &Room,
+    ) -> Result<Locks<'a>, Lack> {
+        if !room.is_quick {
+            return Ok(Locks::take(keyspace, calls));
+        }
+        let has_all = Cell::new(true);
+        let locks = Locks::take_by(keyspace, calls, &|data| {
+            let locked = if has_all.get() { lock_quickly(data) } else { None };
+            has_all.set(locked.is_some());
+            locked
+        });
+        if has_all.get() { Ok(locks) } else { Err(Lack::Lock) }
+    }
+
+    fn take_by(keyspace: &'a Keyspace, calls: &[Call<'_>], lock: &impl Lock<'a>) -> Locks<'a> {
         // SWAPDB changes the map while it holds every lock. So if the map is unchanged after we
         // have our locks, it stays unchanged. Otherwise release them and retry.
         loop {
             let version = keyspace.map_version();
             let locks = match calls {
-                [call] => Locks::of_one(keyspace, call),
-                _ => Locks::of_many(keyspace, calls),
+                [call] => Locks::of_one(keyspace, call, lock),
+                _ => Locks::of_many(keyspace, calls, lock),
             };
             if version == keyspace.map_version() {
                 return locks;
@@ -105,45 +137,48 @@ impl<'a> Locks<'a> {
 
     /// Locks every slot.
     pub(crate) fn all(keyspace: &'a Keyspace) -> Locks<'a> {
+        Locks::all_by(keyspace, &|data| Some(keyspace.long_work.lock(data)))
+    }
+
+    fn all_by(keyspace: &'a Keyspace, lock: &impl Lock<'a>) -> Locks<'a> {
         let mut held = Vec::new();
         for stored in (0..keyspace.databases()).chain([KEPT_REPLIES]) {
             let slots = keyspace.stored(stored).slots().unwrap_or_default();
-            held.extend((0..SLOTS).zip(slots).map(|(number, slot)| Held {
-                unit: Unit::new(stored, number),
-                data: keyspace.long_work.lock(&slot.data),
+            held.extend((0..SLOTS).zip(slots).filter_map(|(number, slot)| {
+                Some(Held { unit: Unit::new(stored, number), data: lock(&slot.data)? })
             }));
         }
         Locks::Many(held)
     }
 
-    fn of_one(keyspace: &'a Keyspace, call: &Call<'_>) -> Locks<'a> {
+    fn of_one(keyspace: &'a Keyspace, call: &Call<'_>, lock: &impl Lock<'a>) -> Locks<'a> {
         if let Some(key) = only_key(call) {
             let unit = Unit::new(keyspace.stored_at(call.db), slot_of(key));
             if call.command.run.writes() {
                 keyspace.stored(unit.stored()).slots_or_make();
             }
-            return Locks::One(lock_unit(keyspace, unit), OnlyKey::of(call.db, key));
+            return Locks::One(lock_unit(keyspace, unit, lock), OnlyKey::of(call.db, key));
         }
         let lone_read = matches!(call.command.run, Run::Read(_));
         if lone_read && call.command.spec.flags.has(Flags::KEYLESS_DATA) {
             return Locks::SlotBySlot;
         }
-        Locks::of_many(keyspace, std::slice::from_ref(call))
+        Locks::of_many(keyspace, std::slice::from_ref(call), lock)
     }
 
-    fn of_many(keyspace: &'a Keyspace, calls: &[Call<'_>]) -> Locks<'a> {
+    fn of_many(keyspace: &'a Keyspace, calls: &[Call<'_>], lock: &impl Lock<'a>) -> Locks<'a> {
         for call in calls.iter().filter(|call| call.command.run.writes()) {
             for db in databases(keyspace, call) {
                 keyspace.stored(keyspace.stored_at(db)).slots_or_make();
             }
         }
         if let [call] = calls
-            && let Some(locks) = Locks::of_flush(keyspace, call)
+            && let Some(locks) = Locks::of_flush(keyspace, call, lock)
         {
             return locks;
         }
         if calls.iter().any(touches_any_key) {
-            return Locks::all(keyspace);
+            return Locks::all_by(keyspace, lock);
         }
         let mut units = Vec::new();
         for call in calls {
@@ -157,12 +192,16 @@ impl<'a> Locks<'a> {
         }
         units.sort_unstable();
         units.dedup();
-        Locks::Many(units.into_iter().filter_map(|unit| lock_unit(keyspace, unit)).collect())
+        Locks::Many(units.into_iter().filter_map(|unit| lock_unit(keyspace, unit, lock)).collect())
     }
 
     /// A flush on its own locks only the slots that have keys: the others look the same to readers before and after
     /// it. No slot gets a key meanwhile, since the caller is the only writer.
-    fn of_flush(keyspace: &'a Keyspace, call: &Call<'_>) -> Option<Locks<'a>> {
+    fn of_flush(
+        keyspace: &'a Keyspace,
+        call: &Call<'_>,
+        lock: &impl Lock<'a>,
+    ) -> Option<Locks<'a>> {
         let spec = &call.command.spec;
         let only = match spec.coverage {
             Coverage::Database(DatabaseCommand::Flush) => Some(keyspace.stored_at(call.db)),
@@ -175,7 +214,7 @@ impl<'a> Locks<'a> {
         let units = flushed.flat_map(|stored| {
             keyspace.stored(stored).occupied_slots().map(move |slot| Unit::new(stored, slot))
         });
-        Some(Locks::Many(units.filter_map(|unit| lock_unit(keyspace, unit)).collect()))
+        Some(Locks::Many(units.filter_map(|unit| lock_unit(keyspace, unit, lock)).collect()))
     }
 
     /// The key's slot, if it is locked.
@@ -230,9 +269,9 @@ impl<'a> Locks<'a> {
 }
 
 /// Locks a slot; `None` if its database was never written.
-fn lock_unit(keyspace: &Keyspace, unit: Unit) -> Option<Held<'_>> {
+fn lock_unit<'a>(keyspace: &'a Keyspace, unit: Unit, lock: &impl Lock<'a>) -> Option<Held<'a>> {
     let slots = keyspace.stored(unit.stored()).slots()?;
-    Some(Held { unit, data: keyspace.long_work.lock(&slots[usize::from(unit.slot())].data) })
+    Some(Held { unit, data: lock(&slots[usize::from(unit.slot())].data)? })
 }
 
 /// Whether the arguments do not tell which keys a call will access.

@@ -17,6 +17,15 @@ use crate::slot::slot_of;
 /// How long to wait for a lock before the host is told.
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 
+/// How long a thread that serves many clients waits for a lock. Nearly all are held for less.
+const QUICK_WAIT: Duration = Duration::from_micros(100);
+
+/// Locks a mutex, unless another thread holds it for more than a moment.
+#[inline]
+pub(crate) fn lock_quickly<T>(mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
+    mutex.try_lock().or_else(|| mutex.try_lock_for(QUICK_WAIT))
+}
+
 /// Runs the work that it is given, once and on the same thread.
 type Host = Box<dyn Fn(&mut dyn FnMut()) + Send + Sync>;
 

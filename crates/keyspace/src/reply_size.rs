@@ -21,8 +21,9 @@ impl Keyspace {
     /// now. No client notices. `None`: that takes more than a moment, or the command [exposes](Flags::EXPOSES) much.
     pub fn reply_bytes(&self, call: &Call<'_>) -> Option<usize> {
         let (calls, spec) = (std::slice::from_ref(call), &call.command.spec);
+        let locks = Locks::take_within(self, calls, &Room::QUICK).ok()?;
         // A view with a seed, as a write has, counts no hits or misses.
-        let mut view = View::new(self, Locks::take(self, calls), self.last_now_ms(), Some(1));
+        let mut view = View::new(self, locks, self.last_now_ms(), Some(1));
         view.enter(call.db);
         let mut bytes = 0;
         // Malformed arguments name no keys, and the reply is an error.
@@ -60,7 +61,7 @@ impl View<'_> {
             None => size,
             Some(Lack::Reply(bytes)) => Some(bytes),
             Some(Lack::Work(bytes @ ..=WORK_BYTES_MAX)) if copies => Some(bytes),
-            Some(Lack::Work(_) | Lack::Time(_)) => None,
+            Some(Lack::Work(_) | Lack::Time(_) | Lack::Lock) => None,
         }
     }
 }

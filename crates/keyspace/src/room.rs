@@ -87,6 +87,8 @@ pub enum Lack {
     Work(usize),
     /// The same, and its reply is about as large.
     Reply(usize),
+    /// Another thread has locked one of its slots for more than a moment.
+    Lock,
 }
 
 impl Lack {
@@ -99,7 +101,7 @@ impl Lack {
     /// The memory that it needs.
     pub fn bytes(self) -> usize {
         match self {
-            Lack::Time(_) => 0,
+            Lack::Time(_) | Lack::Lock => 0,
             Lack::Work(bytes) | Lack::Reply(bytes) => bytes,
         }
     }
@@ -363,7 +365,7 @@ impl Keyspace {
         room: &Room,
         reply: &mut dyn FnMut(Reply<'_>),
     ) -> Result<bool, Lack> {
-        let locks = Locks::take(self, calls);
+        let locks = Locks::take_within(self, calls, room)?;
         let mut view = View::new(self, locks, now_ms.max(self.last_now_ms()), None);
         view.keep_within(Taken { shares: true, ..Taken::without_sharing(room) });
         match room.is_quick {
@@ -372,7 +374,8 @@ impl Keyspace {
         }
     }
 
-    fn read_clones(
+    /// Runs reads on clones of their keys, if they may take long. The view's slots are unlocked meanwhile.
+    pub(crate) fn read_clones(
         &self,
         mut view: View<'_>,
         calls: &[Call<'_>],
@@ -424,6 +427,33 @@ mod tests {
     }
 
     #[test]
+    fn quick_reads_do_not_wait_for_a_locked_slot() {
+        let (keyspace, set): (_, &[&[u8]]) = (Keyspace::new(1), &[b"set", b"k", b"text"]);
+        keyspace.write(&call(set), Clock { now_ms: 1, seed: 1 }, &mut NoObserver, &mut |_| {});
+        let _written = keyspace.lock_slot(0, crate::slot::slot_of(b"k"));
+        let lack = |args| keyspace.read_within(&call(args), 1, &Room::QUICK, &mut |_| {}).err();
+        let reads: [&[&[u8]]; 5] = [
+            &[b"get", b"k"],
+            &[b"mget", b"other", b"k"],
+            &[b"scan", b"0"],
+            &[b"randomkey"],
+            &[b"sort_ro", b"other", b"by", b"*"],
+        ];
+        for read in reads {
+            let [call] = call(read);
+            assert_eq!(
+                keyspace
+                    .without_touching(&call, (1, &Room::QUICK), || Ok(lack(read)))
+                    .unwrap_or_else(Some),
+                Some(Lack::Lock)
+            );
+            assert_eq!((lack(read), keyspace.reply_bytes(&call)), (Some(Lack::Lock), None));
+        }
+        assert_eq!(lack(&[b"get", b"other"]), None);
+        assert_eq!(keyspace.is_over_at_a_glance(0, b"k", 1), None);
+    }
+
+    #[test]
     fn a_long_read_of_small_keys_keeps_no_slot_locked() {
         let (keyspace, set): (_, &[&[u8]]) = (Keyspace::new(1), &[b"set", b"k", b"text"]);
         keyspace.write(&call(set), Clock { now_ms: 1, seed: 1 }, &mut NoObserver, &mut |_| {});
@@ -433,6 +463,10 @@ mod tests {
         keyspace
             .read_within(&call(&[b"lcs", b"k", b"k"]), 1, &Room::of(QUICK_BYTES), &mut look)
             .unwrap();
+        assert_eq!(is_locked, Some(false));
+
+        let mut look = |_: Reply<'_>| is_locked = Some(slots[usize::from(slot)].data.is_locked());
+        keyspace.read_at(&call(&[b"lcs", b"k", b"k"]), (1, QUICK_BYTES), true, &mut look).unwrap();
         assert_eq!(is_locked, Some(false));
     }
 }

@@ -6,9 +6,13 @@
 //! at most 128 locks for each block of 128 slots that has keys. Keys with equal 32-bit hashes are
 //! visited in one step: of n keys in a slot, n^2 / 2^33 pairs.
 
+use parking_lot::{Mutex, MutexGuard};
+
 use crate::access::{Found, View};
 use crate::database::BLOCK_SLOTS;
 use crate::locks::{Locks, Unit};
+use crate::long_work::lock_quickly;
+use crate::room::Lack;
 use crate::slot::SLOTS;
 use crate::slot_data::SlotData;
 use crate::slot_ranges::{EVERY_SLOT, SlotRange, first_from};
@@ -87,7 +91,7 @@ impl View<'_> {
     pub fn random_key(&self) -> Option<Vec<u8>> {
         for _ in 0..RANDOM_DRAWS_MAX {
             let total = self.len();
-            if total == 0 {
+            if total == 0 || self.taken.lack().is_some() {
                 return None;
             }
             let drawn = self.random_key_at(self.random_below(total as u64) as usize);
@@ -164,7 +168,9 @@ impl View<'_> {
         let stored = self.keyspace.stored_at(self.db());
         match &self.locks {
             Locks::SlotBySlot => match self.keyspace.stored(stored).slots() {
-                Some(slots) => look(&slots[slot].data.lock()),
+                Some(slots) => self
+                    .lock_for_visit(&slots[slot].data)
+                    .map_or_else(R::default, |data| look(&data)),
                 None => R::default(),
             },
             locks => match locks.get_unit(Unit::new(stored, slot as u16)) {
@@ -172,5 +178,17 @@ impl View<'_> {
                 None => R::default(),
             },
         }
+    }
+
+    /// `None`: the read is quick, and has to run again.
+    fn lock_for_visit<'d>(&self, data: &'d Mutex<SlotData>) -> Option<MutexGuard<'d, SlotData>> {
+        if self.taken.room.is_none_or(|room| !room.is_quick) {
+            return Some(self.keyspace.long_work.lock(data));
+        }
+        let locked = if self.taken.lack().is_none() { lock_quickly(data) } else { None };
+        if locked.is_none() {
+            self.taken.stop(Lack::Lock);
+        }
+        locked
     }
 }

@@ -17,6 +17,7 @@ use crate::keyspace::{Keyspace, Observer, Writer};
 use crate::limits::{ConfiguredLimits, Limits};
 use crate::locks::Unit;
 use crate::long_string::StringMut;
+use crate::long_work::lock_quickly;
 use crate::object::{Data, Object};
 use crate::packed::{Packed, Value};
 use crate::script::Catalog;
@@ -575,11 +576,19 @@ impl<'a> Txn<'a> {
 impl Keyspace {
     /// Whether a key has expired but is still stored, so that a later write will delete it.
     pub fn is_over(&self, db: u8, key: &[u8], now_ms: u64) -> bool {
+        self.lock_slot(db, slot_of(key)).is_some_and(|data| self.is_over_in(&data, key, now_ms))
+    }
+
+    /// The same without waiting for a long write of its slot; `None`: there is one.
+    pub fn is_over_at_a_glance(&self, db: u8, key: &[u8], now_ms: u64) -> Option<bool> {
+        let Some(slots) = self.database(db).slots() else { return Some(false) };
+        let data = lock_quickly(&slots[usize::from(slot_of(key))].data)?;
+        Some(self.is_over_in(&data, key, now_ms))
+    }
+
+    fn is_over_in(&self, data: &SlotData, key: &[u8], now_ms: u64) -> bool {
         let now_ms = now_ms.max(self.last_now_ms());
-        let data = self.lock_slot(db, slot_of(key));
-        data.is_some_and(|data| {
-            data.get(self.hashed(key)).is_some_and(|packed| !is_live(packed, now_ms))
-        })
+        data.get(self.hashed(key)).is_some_and(|packed| !is_live(packed, now_ms))
     }
 
     /// The same for the key, or for any of its fields.

@@ -42,6 +42,8 @@ pub enum Lane {
     Search,
     /// The steps of TLS handshakes, which take up to some milliseconds and come by the thousand.
     Handshakes,
+    /// Brief reads that first wait for a long write of their slot.
+    Locked,
 }
 
 impl Lane {
@@ -56,7 +58,7 @@ impl Lane {
 
 pub(crate) struct Lanes {
     /// By [`Lane`].
-    permits: [Arc<Semaphore>; 4],
+    permits: [Arc<Semaphore>; 5],
     waiters: AtomicUsize,
     has_threads: bool,
 }
@@ -81,7 +83,8 @@ impl Lanes {
 
     fn new(cores: usize, has_threads: bool) -> Lanes {
         // Brief work also waits for locks.
-        let permits = [2 * cores.max(2), cores, cores, cores.div_ceil(2)]
+        let brief = 2 * cores.max(2);
+        let permits = [brief, cores, cores, cores.div_ceil(2), brief]
             .map(|count| Arc::new(Semaphore::new(count)));
         Lanes { permits, waiters: AtomicUsize::new(0), has_threads }
     }
@@ -110,7 +113,7 @@ impl Turn {
         let Turn { lane, has_threads, permit } = self;
         let threads = match lane {
             _ if !has_threads => return work(),
-            Lane::Brief | Lane::Handshakes => Handle::current(),
+            Lane::Brief | Lane::Handshakes | Lane::Locked => Handle::current(),
             Lane::Long | Lane::Search => BACKGROUND.handle().clone(),
         };
         let running = threads.spawn_blocking(move || {

@@ -351,7 +351,7 @@ impl Shard {
         let mut run = || self.keyspace.read_within(calls, read.now_ms, &Room::QUICK, &mut put);
         let result: Result<bool, Lack> = match read.is_untouched {
             false => run(),
-            true => self.keyspace.without_touching(&read.call, read.now_ms, run),
+            true => self.keyspace.without_touching(&read.call, (read.now_ms, &Room::QUICK), run),
         };
         let (Ok(is_settled), true) = (result, has_room) else {
             timed.take_back();
@@ -406,8 +406,13 @@ impl Shard {
 
     /// A request that deletes those of the keys that have expired; `None`: none has. It has to run before they are
     /// watched: afterwards it would break the watch, though the client sees no change.
-    pub fn deletion_of_expired(&self, keys: &[WatchedKey]) -> Option<Box<Segment>> {
-        deletion_of_expired(&self.keyspace, keys, self.now_ms())
+    /// A key whose slot is being written for long counts as expired, unless the caller `has_waited` for that before.
+    pub fn deletion_of_expired(
+        &self,
+        keys: &[WatchedKey],
+        has_waited: bool,
+    ) -> Option<Box<Segment>> {
+        deletion_of_expired(&self.keyspace, keys, self.now_ms(), has_waited)
     }
 }
 
@@ -528,9 +533,13 @@ pub(crate) fn deletion_of_expired(
     keyspace: &Keyspace,
     keys: &[WatchedKey],
     now_ms: u64,
+    has_waited: bool,
 ) -> Option<Box<Segment>> {
     let mut request = Request::default();
-    for (db, key) in keys.iter().filter(|(db, key)| keyspace.is_over(*db, key, now_ms)) {
+    let may_be_over = |(db, key): &&WatchedKey| {
+        keyspace.is_over_at_a_glance(*db, key, now_ms).unwrap_or(!has_waited)
+    };
+    for (db, key) in keys.iter().filter(may_be_over) {
         request.write(*db, &[b"ringfort.expire", key], true);
     }
     request.has_writes().then(|| Segment::of(request))

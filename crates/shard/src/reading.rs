@@ -114,11 +114,13 @@ impl Reader {
             room.is_quick &= std::mem::take(&mut is_first);
             let lane = match lack {
                 _ if kind == Kind::Search && !room.is_quick => Lane::Search,
+                Lack::Lock => Lane::Locked,
                 Lack::Time(bytes) | Lack::Work(bytes) | Lack::Reply(bytes) => {
                     Lane::for_bytes(bytes)
                 }
             };
-            room.steps = (lane == Lane::Brief).then_some(Lane::BRIEF_BYTES_MAX as u64);
+            room.steps =
+                matches!(lane, Lane::Brief | Lane::Locked).then_some(Lane::BRIEF_BYTES_MAX as u64);
             // A search cannot tell how much more it needs.
             let guessed_after =
                 Some(had_bytes).filter(|_| matches!((kind, lack), (Kind::Search, Lack::Work(_))));
@@ -315,7 +317,7 @@ impl ReadStore for AtOneTime<'_> {
         };
         let mut read = || keyspace.read_within(calls, now_ms, room, &mut put);
         let result = match calls {
-            [call] if is_untouched => keyspace.without_touching(call, now_ms, read),
+            [call] if is_untouched => keyspace.without_touching(call, (now_ms, room), read),
             _ => read(),
         };
         self.is_settled &= lack.map_or(result, Err).map_err(Stop::Lack)?;

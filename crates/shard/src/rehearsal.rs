@@ -3,12 +3,19 @@
 //! That is for the few whose arguments and keys do not tell it in a moment, such as GEORADIUS in a large key. A shard
 //! rehearses one at a time, as it applies them, so this takes no more memory than the request is about to.
 
+use std::cell::Cell;
+use std::time::Duration;
+
 use keyspace::events::Class;
 use keyspace::{Clock, without_lookups};
 use memory::{Lane, SMALL_BYTES_MAX};
+use tokio::time::Instant;
 
 use crate::request::{Measured, Outcome, Segment};
 use crate::shard::Shard;
+
+/// A pipeline is divided where its reads have taken this long. Each piece waits for a commit, which takes far less.
+const READING_MAX: Duration = Duration::from_millis(20);
 
 impl Shard {
     /// Measures a request. Unless it fits, the segment has its outcome.
@@ -31,12 +38,20 @@ impl Shard {
         }
         let (across, keyspace) = (self.across.clone(), self.keyspace.clone());
         let clock = Clock { now_ms: self.now_ms(), seed: 1 };
+        let work_bytes = self.memory.last_plan().work_bytes;
         let rehearsal = move || {
             let (Segment { request, response, .. }, _only) = (&mut *segment, only);
             let mut draft = across.drafts.take(&keyspace);
             draft.begin(clock, None);
+            let reading = Cell::new(Duration::ZERO);
             let measured = without_lookups(|| {
-                request.measure_by(response, &mut |call| Some(draft.reply_bytes(call)))
+                request.measure_by(response, &|| reading.get() > READING_MAX, &mut |call| {
+                    let (begun, bytes) = (Instant::now(), draft.reply_bytes(call, work_bytes));
+                    if !call.command.run.writes() {
+                        reading.set(reading.get() + begun.elapsed());
+                    }
+                    Some(bytes)
+                })
             });
             across.drafts.recycle(draft);
             (segment, measured)

@@ -108,11 +108,14 @@ impl PartDraft {
     }
 
     /// Runs a command only for the size of its reply, or for what a read needs that exceeds the memory for a draft.
-    pub fn reply_bytes(&mut self, call: &Call<'_>) -> usize {
-        self.draft.read_bytes_max = self.base.draft_bytes_max();
+    /// That is at least `work_bytes`.
+    pub fn reply_bytes(&mut self, call: &Call<'_>, work_bytes: usize) -> usize {
+        self.draft.read_bytes_max = self.base.draft_bytes_max().max(work_bytes);
+        self.draft.is_rehearsal = true;
         let mut bytes = 0;
         // A command that cannot run on this draft counts as an empty reply.
         let _ = self.call(call.db, call.args, &mut |reply| bytes = reply.size().bytes());
+        self.draft.is_rehearsal = false;
         bytes.max(std::mem::take(&mut self.draft.wanted_bytes))
     }
 

@@ -290,6 +290,9 @@ impl Keyspace {
     pub fn search_quickly(&self, search: &QuickSearch<'_>) -> Option<Reply<'static>> {
         let (&QuickSearch { db, request, now_ms, protocol, may_read }, round) =
             (search, &Round::default());
+        if self.is_writing_for_long() {
+            return None;
+        }
         let room = Room { bytes: INLINE_BYTES_MAX, ..Room::QUICK };
         let reading =
             Reading { keyspace: self, request, round, slots: None, now_ms, room, may_wait: false };

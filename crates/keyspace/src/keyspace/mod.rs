@@ -669,6 +669,11 @@ impl Keyspace {
         self.long_work.lock(&self.writer)
     }
 
+    /// Whether a write runs, and does not end in a moment.
+    pub(crate) fn is_writing_for_long(&self) -> bool {
+        crate::long_work::lock_quickly(&self.writer).is_none()
+    }
+
     /// A database by its index in storage.
     pub(crate) fn stored(&self, stored: u8) -> &Database {
         match stored {

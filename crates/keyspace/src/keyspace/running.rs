@@ -45,13 +45,17 @@ impl Keyspace {
         &self,
         calls: &[Call<'_>],
         (now_ms, bytes): (u64, usize),
+        on_clones: bool,
         reply: &mut dyn FnMut(Reply<'_>),
     ) -> Result<bool, Lack> {
         let room = Room::of(bytes);
         self.long_work.run(self.bytes_of_long(calls), || {
             let mut view = View::new(self, Locks::take(self, calls), now_ms, None);
             view.keep_within(Taken::without_sharing(&room));
-            self.run_reads(&mut view, calls, reply)
+            match on_clones {
+                true => self.read_clones(view, calls, reply),
+                false => self.run_reads(&mut view, calls, reply),
+            }
         })
     }
 
@@ -96,11 +100,16 @@ impl Keyspace {
     }
 
     /// Runs a read of one call, without updating the access data of its keys (CLIENT NO-TOUCH).
-    pub fn without_touching<R>(&self, call: &Call<'_>, now_ms: u64, read: impl FnOnce() -> R) -> R {
+    pub fn without_touching<R>(
+        &self,
+        call: &Call<'_>,
+        (now_ms, room): (u64, &Room),
+        read: impl FnOnce() -> Result<R, Lack>,
+    ) -> Result<R, Lack> {
         let calls = std::slice::from_ref(call);
         let mut before = BTreeMap::new();
-        let look = |use_of: &mut dyn FnMut(usize, &AtomicU32)| {
-            let mut view = View::new(self, Locks::take(self, calls), now_ms, None);
+        let look = |locks, use_of: &mut dyn FnMut(usize, &AtomicU32)| {
+            let mut view = View::new(self, locks, now_ms, None);
             view.enter(call.db);
             // With malformed key arguments there are no keys, and the reply is an error.
             let _ = call.command.spec.key_indexes(call.args, &mut |index| {
@@ -109,13 +118,17 @@ impl Keyspace {
                 }
             });
         };
-        look(&mut |index, access| _ = before.insert(index, access.load(Ordering::Relaxed)));
-        let result = read();
-        look(&mut |index, access| {
-            if let Some(before) = before.get(&index) {
-                access.store(*before, Ordering::Relaxed);
-            }
+        look(Locks::take_within(self, calls, room)?, &mut |index, access| {
+            before.insert(index, access.load(Ordering::Relaxed));
         });
+        let result = read();
+        if !matches!(result, Err(Lack::Lock)) {
+            look(Locks::take(self, calls), &mut |index, access| {
+                if let Some(before) = before.get(&index) {
+                    access.store(*before, Ordering::Relaxed);
+                }
+            });
+        }
         result
     }
 

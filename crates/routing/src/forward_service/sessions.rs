@@ -19,7 +19,8 @@ use crate::router::Router;
 pub(super) struct Sessions {
     router: Arc<Router>,
     watches: HashMap<u64, Watch>,
-    /// The sessions that are about to repeat a WATCH which has waited for locks. A hot key always has new ones.
+    /// The sessions that are about to repeat a WATCH which has waited for locks or writes. A hot key always has new
+    /// ones.
     have_waited: HashSet<u64>,
     /// By request id.
     pub(super) tickets: HashMap<u64, Arc<Ticket>>,
@@ -111,13 +112,13 @@ impl Sessions {
             (u8::try_from(watched.db).unwrap_or(0), watched.key.to_vec())
         };
         let keys: Vec<WatchedKey> = request.watch.iter().map(key).collect();
-        if !self.have_waited.remove(&request.session)
-            && let Some(read) = self.router.shard.read_behind_locks(&keys)
-        {
+        let has_waited = self.have_waited.remove(&request.session);
+        if !has_waited && let Some(read) = self.router.shard.read_behind_locks(&keys) {
             self.have_waited.insert(request.session);
             return Watched::After(read);
         }
-        if let Some(deletion) = self.router.shard.deletion_of_expired(&keys) {
+        if let Some(deletion) = self.router.shard.deletion_of_expired(&keys, has_waited) {
+            self.have_waited.insert(request.session);
             return Watched::After(deletion);
         }
         let fresh = || {

@@ -144,7 +144,7 @@ impl Router {
             // If they stay locked, the watch may only be broken without need.
             let _ = timeout_at(deadline, self.shard.execute(&TaskReplySink, read)).await;
         }
-        if let Some(deletion) = self.shard.deletion_of_expired(keys)
+        if let Some(deletion) = self.shard.deletion_of_expired(keys, false)
             && self.shard.execute(&TaskReplySink, deletion).await.response.outcome != Outcome::Done
         {
             return None;

@@ -211,9 +211,9 @@ fn an_expired_key_is_deleted_before_it_is_watched() {
     let machine = machine_with_expired_key();
     let keys = &[(0, b"k".to_vec()), (0, b"none".to_vec())];
     let deletion =
-        deletion_of_expired(&machine.keyspace, keys, base::unix_ms()).expect("there is one");
+        deletion_of_expired(&machine.keyspace, keys, base::unix_ms(), false).expect("there is one");
     follow(&machine, TERM, &deletion.request.writes);
-    assert!(deletion_of_expired(&machine.keyspace, keys, base::unix_ms()).is_none());
+    assert!(deletion_of_expired(&machine.keyspace, keys, base::unix_ms(), false).is_none());
     let (mut exec, _) = watched_transaction(&machine, b"k");
     assert_eq!(lead(&machine, &mut exec), "*1\r\n+OK\r\n");
 }

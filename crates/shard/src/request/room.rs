@@ -1,11 +1,12 @@
 //! The room for a request's replies, and the pieces of a pipeline whose replies exceed it (decision 0051).
 //!
 //! A sender says how much it has reserved. Reads are answered as far as that goes. A request with writes cannot stop
-//! in the middle, so what it returns of the data is measured before it goes into the log.
+//! in the middle, so what it returns of the data is measured before it goes into the log. A long read of
+//! a pipeline is sent apart from its writes, since other clients' writes would wait for it there.
 
 use keyspace::command::Flags;
 use keyspace::{Call, Keyspace, Run};
-use memory::FREE_ROOM_BYTES;
+use memory::{FREE_ROOM_BYTES, Lane};
 
 use super::{OpKind, Outcome, Part, Request, Response};
 
@@ -56,7 +57,7 @@ impl Request {
         response: &mut Response,
     ) -> Measured {
         let (mut written, mut is_exposed) = (0, false);
-        self.measure_by(response, &mut |call| {
+        self.measure_by(response, &|| false, &mut |call| {
             let (spec, is_read) =
                 (&call.command.spec, matches!(call.command.run.attempt(), Run::Read(_)));
             let bytes = match is_read || spec.copies_data(call.args) {
@@ -74,15 +75,18 @@ impl Request {
     }
 
     /// Adds up what `reply_bytes` says of each command, in their order, and compares the sum with the room.
+    /// `has_read_long` tells whether the reads so far take too much time for an entry.
     pub(crate) fn measure_by(
         &self,
         response: &mut Response,
+        has_read_long: &dyn Fn() -> bool,
         reply_bytes: &mut dyn FnMut(&Call<'_>) -> Option<usize>,
     ) -> Measured {
-        let (mut bytes, mut fitting) = (0_usize, 0);
+        let (mut bytes, mut fitting, mut after_last_write) = (0_usize, 0, None);
+        let may_divide = self.may_divide && self.records() > 1;
         let bytes_max = self.room_bytes().max(UNDIVIDED_BYTES_MAX);
         for part in self.parts() {
-            let Part::Record { record, .. } = part else { continue };
+            let Part::Record { record, is_write, .. } = part else { continue };
             let mut own = Some(0_usize);
             record.each_command(&mut |db, args| {
                 if let (Some(sum), Some(command)) = (own, keyspace::lookup(args)) {
@@ -90,10 +94,18 @@ impl Request {
                 }
             });
             let Some(own) = own else { return Measured::Unknown };
+            if is_write {
+                after_last_write = Some(fitting + 1);
+            } else if may_divide && (own > Lane::BRIEF_BYTES_MAX || has_read_long()) {
+                let records = after_last_write.unwrap_or(fitting + 1);
+                // With any wanted bytes, the pieces after it may grow again. The read will ask for its room.
+                (response.outcome, response.wanted_bytes) = (Outcome::TooLong(records), 1);
+                return Measured::Exceeds;
+            }
             // The first long reply stays with the commands before it, which may have stored what it takes out.
             let follows_long = bytes > FREE_ROOM_BYTES;
             bytes = bytes.saturating_add(own);
-            if follows_long && bytes > bytes_max && self.may_divide && self.records() > 1 {
+            if follows_long && bytes > bytes_max && may_divide {
                 (response.outcome, response.wanted_bytes) = (Outcome::TooLong(fitting), own);
                 return Measured::Exceeds;
             }
@@ -169,6 +181,24 @@ mod tests {
     }
 
     #[test]
+    fn a_long_read_is_in_a_piece_without_writes() {
+        let first_piece = |kinds: &str, long: usize| {
+            let mut request = Request { may_divide: true, ..Request::default() };
+            kinds.chars().for_each(|kind| match kind {
+                'w' => request.write(0, &[b"incr", b"n"], false),
+                _ => request.read(0, &[b"get", b"n"], false),
+            });
+            let (mut response, measured) = (Response::default(), std::cell::Cell::new(0));
+            let mut count = |_: &Call<'_>| Some(measured.replace(measured.get() + 1));
+            request.measure_by(&mut response, &|| measured.get() > long, &mut count);
+            response.outcome
+        };
+        assert_eq!(first_piece("rwwrrw", 4), Outcome::TooLong(3));
+        assert_eq!(first_piece("rrw", 1), Outcome::TooLong(2));
+        assert_eq!(first_piece("rrw", 2), Outcome::Pending);
+    }
+
+    #[test]
     fn long_replies_among_writes_are_found_before_the_log() {
         let (keyspace, value) = (Keyspace::new(1), vec![b'x'; 900_000]);
         let args: &[&[u8]] = &[b"set", b"long", &value];
@@ -190,6 +220,8 @@ mod tests {
         let longer = value.repeat(3);
         assert_eq!(outcome(&[b"set", b"new", &longer], b"new", 1), Some(Outcome::Partial(0)));
         assert_eq!(outcome(&[b"set", b"new", &longer], b"new", 2), Some(Outcome::TooLong(2)));
+        let longest = value.repeat(5);
+        assert_eq!(outcome(&[b"set", b"new", &longest], b"new", 1), Some(Outcome::TooLong(1)));
         assert_eq!(outcome(&[b"getex", b"long"], b"n", 0), Some(Outcome::Partial(0)));
         assert_eq!(outcome(&[b"set", b"long", b"x"], b"n", 0), None);
     }

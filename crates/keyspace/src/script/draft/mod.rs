@@ -27,7 +27,7 @@ use smallvec::SmallVec;
 use crate::access::{KeyRef, View};
 use crate::across::Remote;
 use crate::budget::{Allowance, ELEMENT_BYTES};
-use crate::command::{Flags, lookup};
+use crate::command::{Flags, Run, lookup};
 use crate::entry::{Effects, EntriesInFlight};
 use crate::generic::{has_key_patterns, pattern_keys};
 use crate::keyspace::{Call, Clock, Keyspace, Observer};
@@ -35,12 +35,16 @@ use crate::locks::{self, Locks};
 use crate::once::KEPT_REPLIES;
 use crate::packed::Packed;
 use crate::pages::SharedBytes;
+use crate::room::Lack;
 use crate::shortage::Shortage;
 use crate::slot::slot_of;
 use crate::slot_data::{Hashed, SlotData};
 
 /// Ends a script that has to wait. No client sees it.
 const MUST_WAIT: Reply<'static> = Reply::error("ERR the script waits for earlier writes");
+
+/// What a read is said to need that no machine is to run.
+const BEYOND_MEMORY_BYTES: usize = 1 << 40;
 
 /// The reply to a read that exceeds [`Draft::read_bytes_max`].
 const TOO_LARGE: Reply<'static> = Reply::error(
@@ -76,6 +80,8 @@ pub(crate) struct Draft {
     lacks: Option<Shortage>,
     /// The memory for one read of the base, and for the effects.
     pub(crate) read_bytes_max: usize,
+    /// Writes go on beside it, and must not wait for its reads.
+    pub(crate) is_rehearsal: bool,
     pub(crate) effects_bytes_max: usize,
     /// What a read would have needed that has failed for that.
     pub(crate) wanted_bytes: usize,
@@ -139,6 +145,7 @@ impl Draft {
             must_wait: false,
             lacks: None,
             read_bytes_max: usize::MAX,
+            is_rehearsal: false,
             effects_bytes_max: usize::MAX,
             wanted_bytes: 0,
             searches_since: None,
@@ -378,18 +385,31 @@ impl Draft {
 
     fn read_base(&mut self, call: &Call<'_>, reply: &mut dyn FnMut(Reply<'_>)) {
         let within = (self.now_ms, self.read_bytes_max);
-        match self.base.read_at(std::slice::from_ref(call), within, reply) {
+        let on_clones = self.is_rehearsal && !call.command.spec.is_short();
+        let read = self.base.read_at(std::slice::from_ref(call), within, on_clones, reply);
+        self.end_read(read, reply);
+    }
+
+    fn end_read(&mut self, read: Result<bool, Lack>, reply: &mut dyn FnMut(Reply<'_>)) {
+        match read {
             Ok(true) => {}
             // Puts the time into the log, so that all replicas agree on which keys have expired.
             Ok(false) => self.need_entry(),
             Err(lack) => {
-                self.wanted_bytes = lack.bytes();
+                // In the log, a read cannot begin again if that was too little.
+                let is_guess = self.is_rehearsal && matches!(lack, Lack::Work(_));
+                self.wanted_bytes = if is_guess { BEYOND_MEMORY_BYTES } else { lack.bytes() };
                 reply(TOO_LARGE);
             }
         }
     }
 
     fn run_in_overlay(&mut self, call: &Call<'_>, reply: &mut dyn FnMut(Reply<'_>)) {
+        if matches!(call.command.run.attempt(), Run::Read(_)) && !call.command.spec.is_short() {
+            let within = (self.now_ms, self.read_bytes_max);
+            let read = self.overlay.read_at(std::slice::from_ref(call), within, false, reply);
+            return self.end_read(read, reply);
+        }
         let mut writer = self.overlay.writer();
         let before = writer.random;
         let clock = Clock { now_ms: self.now_ms, seed: before };

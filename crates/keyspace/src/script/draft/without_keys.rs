@@ -142,8 +142,9 @@ impl Draft {
         let command = lookup(args).expect("it was found before");
         let mut answer = Reply::Null;
         let calls = [Call { command, args, db }];
-        keyspace.read(&calls, self.now_ms, &mut |reply| answer = reply.into_owned());
-        answer
+        let within = (self.now_ms, self.read_bytes_max);
+        let read = keyspace.read_at(&calls, within, false, &mut |it| answer = it.into_owned());
+        read.map_or(super::TOO_LARGE, |_| answer)
     }
 }
 
