@@ -86,11 +86,10 @@ pub(super) fn write_back(remote: &mut Remote, scratch: &Keyspace) -> Sent<()> {
     }
     let (mut parts, changes) = (EntryWriter::default(), &remote.copies.changes);
     for key @ (db, name) in &changes.keys {
+        let events = changes.events.get(key).into_iter().flatten();
         let value = scratch.copy(*db, name).as_ref().map(encode_one_key).unwrap_or_default();
         let mut args: Vec<&[u8]> = vec![b"ringfort.put", name, &value];
-        for (_, class, event) in changes.events.iter().filter(|(of, ..)| of == key) {
-            args.extend([&class[..], event.as_bytes()]);
-        }
+        args.extend(events.flat_map(|(class, event)| [&class[..], event.as_bytes()]));
         parts.command(*db, &args);
     }
     remote.copies.discard(scratch);
@@ -209,7 +208,7 @@ fn fetch(remote: &mut Remote, scratch: &Keyspace, mut keys: BTreeMap<Key, Depth>
 struct Changes {
     keys: BTreeSet<Key>,
     /// Each with its class as two bytes, and its name.
-    events: Vec<(Key, [u8; 2], String)>,
+    events: BTreeMap<Key, Vec<([u8; 2], String)>>,
 }
 
 impl Observer for Changes {
@@ -221,7 +220,9 @@ impl Observer for Changes {
         // An outline has no type, so the key's shard finds that out.
         if class != Class::TypeChanged {
             let class = (class as u16).to_le_bytes();
-            self.events.push(((db, key.to_vec()), class, name.into()));
+            let events = self.events.entry((db, key.to_vec())).or_default();
+            events.reserve_exact(usize::from(events.is_empty()));
+            events.push((class, name.into()));
         }
     }
 }
