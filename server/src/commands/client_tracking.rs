@@ -1,6 +1,7 @@
 //! CLIENT TRACKING and related subcommands, for client-side caching. `crate::tracking` keeps the
 //! table of keys and sends the invalidation messages.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use futures::future::{BoxFuture, OptionFuture};
@@ -305,7 +306,11 @@ impl<'a> Options<'a> {
     /// Prefixes of one client must not overlap.
     fn check_prefixes(&self, own: &[Vec<u8>]) -> Result<(), Reply<'static>> {
         let overlap = |a: &[u8], b: &[u8]| a.starts_with(b) || b.starts_with(a);
+        let overlapping = overlapping(own.iter().map(Vec::as_slice).chain(self.prefixes.clone()));
         for (index, prefix) in self.prefixes.iter().enumerate() {
+            if !overlapping.contains(prefix) {
+                continue;
+            }
             let existing = own.iter().map(Vec::as_slice).find(|other| overlap(prefix, other));
             let provided = self.prefixes[index + 1..].iter().find(|other| overlap(prefix, other));
             let (other, which) = match (existing, provided) {
@@ -322,4 +327,18 @@ impl<'a> Options<'a> {
         }
         Ok(())
     }
+}
+
+/// Those of the prefixes that begin with another one, or with which another one begins.
+fn overlapping<'a>(prefixes: impl Iterator<Item = &'a [u8]>) -> BTreeSet<&'a [u8]> {
+    let mut sorted: Vec<&[u8]> = prefixes.collect();
+    sorted.sort_unstable();
+    let (mut found, mut shortest) = (BTreeSet::new(), None);
+    for prefix in sorted {
+        match shortest {
+            Some(shortest) if prefix.starts_with(shortest) => found.extend([shortest, prefix]),
+            _ => shortest = Some(prefix),
+        }
+    }
+    found
 }

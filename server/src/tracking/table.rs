@@ -1,6 +1,7 @@
 //! Which client may cache which key, and the invalidations sent to them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use settings::Settings;
@@ -152,16 +153,18 @@ impl Table {
         for (key, writer) in changes {
             self.invalidate_key(key, *writer);
         }
-        for (prefix, clients) in &self.by_prefix {
+        let mut matching: BTreeMap<&[u8], Vec<&Change>> = BTreeMap::new();
+        for change in changes {
+            self.each_prefix_of(&change.0, |it| matching.entry(it).or_default().push(change));
+        }
+        for (prefix, changes) in matching {
             let having = |writer_to_skip: Option<u64>| {
-                let wanted = changes.iter().filter(|(key, writer)| {
-                    key.starts_with(prefix) && Some(*writer) != writer_to_skip
-                });
+                let wanted = changes.iter().filter(|(_, writer)| Some(*writer) != writer_to_skip);
                 let keys: BTreeSet<&[u8]> = wanted.map(|(key, _)| &key[..]).collect();
                 (!keys.is_empty()).then(|| Message::invalid(keys.into_iter()))
             };
             let Some(everything) = having(None) else { continue };
-            for client in clients {
+            for client in &self.by_prefix[prefix] {
                 let Some(tracker) = self.trackers.get(client) else { continue };
                 match tracker.mode.noloop {
                     false => tracker.send(&everything),
@@ -170,6 +173,22 @@ impl Table {
                     }
                 }
             }
+        }
+    }
+
+    /// Finds the tracked prefixes of a key without looking at all others: writes wait for that.
+    fn each_prefix_of<'t>(&'t self, mut key: &[u8], mut found: impl FnMut(&'t [u8])) {
+        let last_until = |key| {
+            self.by_prefix.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()
+        };
+        while let Some((prefix, _)) = last_until(key) {
+            let common = prefix.iter().zip(key).take_while(|(left, right)| left == right).count();
+            let is_prefix = common == prefix.len();
+            if is_prefix {
+                found(prefix);
+            }
+            let Some(len) = common.checked_sub(usize::from(is_prefix)) else { return };
+            key = &key[..len];
         }
     }
 

@@ -100,6 +100,23 @@ async fn prefixes_get_one_message_each() {
 }
 
 #[tokio::test]
+async fn a_key_reaches_each_of_its_prefixes_and_no_other() {
+    let fixture = Fixture::new();
+    let (prefixes, mut clients) = (["", "a", "aa", "ab", "aba", "abb", "abc", "abcd", "b"], vec![]);
+    for prefix in prefixes {
+        let mode = Mode { bcast: true, ..Mode::default() };
+        clients.push(fixture.client(mode, &[prefix.as_bytes()]).await);
+    }
+    for key in ["", "0", "a", "abc", "abbz", "abd", "ac", "c"] {
+        fixture.change(&[(key, 0)]);
+        for (prefix, client) in prefixes.iter().zip(&clients) {
+            let is_told = !fixture.received(client).is_empty();
+            assert_eq!(is_told, key.starts_with(prefix), "{key} and {prefix}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn the_table_evicts_keys_beyond_its_limit() {
     let fixture = Fixture::new();
     fixture.settings.set("tracking-table-max-keys", "3").unwrap();
