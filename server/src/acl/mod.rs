@@ -192,8 +192,8 @@ impl Acl {
         if before.list == *list {
             return;
         }
-        let now = Arc::new(Users::of(self.catalog, list.clone(), Some(&before)));
-        *self.users.write() = now;
+        let now = base::long_work::run(|| Users::of(self.catalog, list.clone(), Some(&before)));
+        *self.users.write() = Arc::new(now);
         self.generation.fetch_add(1, Ordering::AcqRel);
         self.close_forbidden(clients, pubsub);
     }

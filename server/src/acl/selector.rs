@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use indexmap::{IndexMap, IndexSet};
 use keyspace::command::{ChannelArgs, Flags, Group};
 use keyspace::{Args, Spec, glob};
 
@@ -53,13 +54,6 @@ impl CommandSet {
     }
 }
 
-/// A pattern of keys, and whether they may be read or written.
-#[derive(Clone, PartialEq, Eq)]
-struct KeyPattern {
-    access: Access,
-    glob: Vec<u8>,
-}
-
 /// See the module's documentation.
 #[derive(Clone)]
 pub struct Selector {
@@ -74,9 +68,10 @@ pub struct Selector {
     /// Commands that are allowed only with certain first arguments.
     first_args: BTreeMap<usize, Vec<Vec<u8>>>,
     all_keys: bool,
-    keys: Vec<KeyPattern>,
+    /// Patterns, and whether their keys may be read or written.
+    keys: IndexMap<Vec<u8>, Access>,
     all_channels: bool,
-    channels: Vec<Vec<u8>>,
+    channels: IndexSet<Vec<u8>>,
 }
 
 /// Different rules can have the same meaning, and selectors with the same meaning are equal.
@@ -128,9 +123,9 @@ impl Selector {
             command_rules: Vec::new(),
             first_args: BTreeMap::new(),
             all_keys: false,
-            keys: Vec::new(),
+            keys: IndexMap::new(),
             all_channels,
-            channels: Vec::new(),
+            channels: IndexSet::new(),
         }
     }
 
@@ -148,12 +143,14 @@ impl Selector {
     pub fn apply(&mut self, rule: &[u8]) -> Result<(), RuleError> {
         let is = |word: &str| rule.eq_ignore_ascii_case(word.as_bytes());
         match rule {
-            _ if is("allkeys") || is("~*") => (self.all_keys, self.keys) = (true, Vec::new()),
-            _ if is("resetkeys") => (self.all_keys, self.keys) = (false, Vec::new()),
+            _ if is("allkeys") || is("~*") => (self.all_keys, self.keys) = (true, IndexMap::new()),
+            _ if is("resetkeys") => (self.all_keys, self.keys) = (false, IndexMap::new()),
             _ if is("allchannels") || is("&*") => {
-                (self.all_channels, self.channels) = (true, Vec::new());
+                (self.all_channels, self.channels) = (true, IndexSet::new());
             }
-            _ if is("resetchannels") => (self.all_channels, self.channels) = (false, Vec::new()),
+            _ if is("resetchannels") => {
+                (self.all_channels, self.channels) = (false, IndexSet::new())
+            }
             _ if is("allcommands") || is("+@all") => self.reset_commands(true),
             _ if is("nocommands") || is("-@all") => self.reset_commands(false),
             [b'~', glob @ ..] => self.add_keys(Access { reads: true, writes: true }, glob)?,
@@ -261,13 +258,9 @@ impl Selector {
         if has_spaces(glob) {
             return Err(RuleError::Syntax);
         }
-        match self.keys.iter_mut().find(|known| known.glob == glob) {
-            Some(known) => {
-                known.access.reads |= access.reads;
-                known.access.writes |= access.writes;
-            }
-            None => self.keys.push(KeyPattern { access, glob: glob.to_vec() }),
-        }
+        let known = self.keys.entry(glob.to_vec()).or_insert(access);
+        known.reads |= access.reads;
+        known.writes |= access.writes;
         Ok(())
     }
 
@@ -278,9 +271,7 @@ impl Selector {
         if has_spaces(channel) {
             return Err(RuleError::Syntax);
         }
-        if !self.channels.iter().any(|known| known == channel) {
-            self.channels.push(channel.to_vec());
-        }
+        self.channels.insert(channel.to_vec());
         Ok(())
     }
 }
@@ -335,10 +326,10 @@ impl Selector {
     }
 
     fn allows_key(&self, key: &[u8], access: Access) -> bool {
-        self.keys.iter().any(|pattern| {
-            (pattern.access.reads || !access.reads)
-                && (pattern.access.writes || !access.writes)
-                && glob::matches(&pattern.glob, key)
+        self.keys.iter().any(|(glob, allowed)| {
+            (allowed.reads || !access.reads)
+                && (allowed.writes || !access.writes)
+                && glob::matches(glob, key)
         })
     }
 
@@ -351,7 +342,7 @@ impl Selector {
                 && glob::matches(glob, prefix)
                 && glob::matches(glob, &[prefix, b"\xFF\0"].concat())
         };
-        let covers = |KeyPattern { access, glob }: &KeyPattern| {
+        let covers = |(glob, access): (&Vec<u8>, &Access)| {
             access.reads && (access.writes || !writes) && (glob == b"*" || is_open(glob))
         };
         let has_command =
@@ -361,17 +352,17 @@ impl Selector {
 
     /// Whether every key may be read.
     pub fn reads_all_keys(&self) -> bool {
-        self.all_keys || self.keys.iter().any(|known| known.access.reads && known.glob == b"*")
+        self.all_keys || self.keys.get(&b"*"[..]).is_some_and(|access| access.reads)
     }
 
     /// Whether a channel may be used. A pattern subscription needs the same pattern literally in
     /// the rules.
     pub fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.all_channels
-            || self.channels.iter().any(|known| match is_pattern {
-                true => known == channel,
-                false => glob::matches(known, channel),
-            })
+            || match is_pattern {
+                true => self.channels.contains(channel),
+                false => self.channels.iter().any(|known| glob::matches(known, channel)),
+            }
     }
 }
 
@@ -412,7 +403,7 @@ impl Selector {
         if self.all_keys {
             return b"~*".to_vec();
         }
-        let one = |KeyPattern { access, glob }: &KeyPattern| {
+        let one = |(glob, access): (&Vec<u8>, &Access)| {
             let sign: &[u8] = match access {
                 Access { reads: true, writes: true } => b"~",
                 Access { reads: true, .. } => b"%R~",

@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use cluster::topology::USERS_BYTES_MAX;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyspace::command::{Arg, ArgKind, Flags};
@@ -221,11 +222,23 @@ fn cat(_: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     Reply::Array(bulks(commands.map(|listed| &listed.name[..])))
 }
 
+/// What one of very many different rules takes at least in the description of a user.
+const RULE_BYTES_MIN: usize = 8;
+
 fn setuser(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'static>> {
     let name = args[2].to_vec();
     if acl::has_spaces(&name) {
         let refusal = Reply::error("ERR Usernames can't contain spaces or null characters");
         return std::future::ready(refusal).boxed();
+    }
+    // Parsed, they take a hundred times as much. Only the digest of a password is kept.
+    let stored = |rule: &&[u8]| if rule.starts_with(b">") { 0 } else { rule.len() };
+    if args[3..].iter().map(|rule| stored(rule).max(RULE_BYTES_MIN)).sum::<usize>()
+        > USERS_BYTES_MAX
+    {
+        let text =
+            format!("ERR the rules are too long: all users may take {USERS_BYTES_MAX} bytes");
+        return std::future::ready(Reply::Error(text.into())).boxed();
     }
     let rules: Vec<Vec<u8>> = args[3..].iter().map(|rule| rule.to_vec()).collect();
     change_users(

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::long_work;
 use cluster::topology::{Change, USERS_BYTES_MAX, UserList};
 use futures::future::join_all;
 use prost::Message as _;
@@ -46,7 +47,13 @@ async fn make_change<T>(
         let seen = node.acl.users().list.clone();
         let all_channels = node.config.settings.all_channels_by_default();
         let mut draft = UsersDraft { catalog: node.acl.catalog, list: seen.clone(), all_channels };
-        let answer = edit(&mut draft)?;
+        let answer = long_work::run(|| edit(&mut draft))?;
+        let bytes = draft.list.bytes();
+        if bytes > USERS_BYTES_MAX {
+            return Err(UpdateError::Refused(format!(
+                "the users take {bytes} bytes, and {USERS_BYTES_MAX} is the limit"
+            )));
+        }
         if !node.mode().is_clustered() {
             save_and_apply(&node, seen.version, draft.list).await?;
             return Ok(answer);
@@ -78,11 +85,6 @@ async fn make_change<T>(
 
 /// Saves a standalone node's users in its record, then applies them.
 async fn save_and_apply(node: &Node, seen: u64, users: UserList) -> Result<(), UpdateError> {
-    if users.bytes() > USERS_BYTES_MAX {
-        return Err(UpdateError::Refused(format!(
-            "the users take more than {USERS_BYTES_MAX} bytes"
-        )));
-    }
     let list = UserList { version: seen + 1, ..users };
     let bytes = list.to_message().encode_to_vec();
     let saved = node.record().save(|state| state.users = Some(bytes.into())).await;

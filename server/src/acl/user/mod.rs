@@ -1,6 +1,7 @@
 //! A user: passwords and permissions.
 
 use cluster::topology::UserRecord;
+use indexmap::IndexSet;
 use keyspace::{Args, Spec};
 use shard::DEFAULT_USER;
 
@@ -72,7 +73,7 @@ pub struct User {
     /// Unset by `skip-sanitize-payload`. It is only reported: payloads are always checked here.
     sanitizes: bool,
     /// SHA-256 digests of the passwords, in hexadecimal.
-    pub passwords: Vec<String>,
+    pub passwords: IndexSet<String>,
     /// The permissions: at least one selector must allow a command. The first is the user's own,
     /// the others are in parentheses in the rules.
     selectors: Vec<Selector>,
@@ -87,7 +88,7 @@ impl User {
             enabled: false,
             any_password: false,
             sanitizes: true,
-            passwords: Vec::new(),
+            passwords: IndexSet::new(),
             selectors: vec![Selector::new(catalog, all_channels)],
         }
     }
@@ -127,7 +128,7 @@ impl User {
         self.any_password = password.is_empty();
         self.passwords.clear();
         if !password.is_empty() {
-            self.passwords.push(sha256_hex(password.as_bytes()));
+            self.passwords.insert(sha256_hex(password.as_bytes()));
         }
     }
 
@@ -207,8 +208,8 @@ impl User {
             _ if is("off") => self.enabled = false,
             _ if is("sanitize-payload") => self.sanitizes = true,
             _ if is("skip-sanitize-payload") => self.sanitizes = false,
-            _ if is("nopass") => (self.any_password, self.passwords) = (true, Vec::new()),
-            _ if is("resetpass") => (self.any_password, self.passwords) = (false, Vec::new()),
+            _ if is("nopass") => (self.any_password, self.passwords) = (true, IndexSet::new()),
+            _ if is("resetpass") => (self.any_password, self.passwords) = (false, IndexSet::new()),
             [b'>', password @ ..] => self.add_password(sha256_hex(password)),
             [b'#', digest @ ..] => self.add_password(checked_digest(digest)?),
             [b'<', password @ ..] => self.remove_password(&sha256_hex(password))?,
@@ -234,16 +235,12 @@ impl User {
     }
 
     fn add_password(&mut self, digest: String) {
-        if !self.passwords.contains(&digest) {
-            self.passwords.push(digest);
-        }
+        self.passwords.insert(digest);
         self.any_password = false;
     }
 
     fn remove_password(&mut self, digest: &str) -> Result<(), RuleError> {
-        let index = self.passwords.iter().position(|known| known == digest);
-        self.passwords.remove(index.ok_or(RuleError::NoPassword)?);
-        Ok(())
+        self.passwords.shift_remove(digest).then_some(()).ok_or(RuleError::NoPassword)
     }
 
     /// The flags that ACL GETUSER lists.
