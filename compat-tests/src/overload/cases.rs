@@ -50,7 +50,7 @@ const fn holding(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 41] = [
+pub const CASES: [Case; 42] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -76,6 +76,14 @@ pub const CASES: [Case; 41] = [
             "many-keys",
             "6 clients MSET 100,000 keys, and DEL 900,000",
             many_keys,
+        )))
+    },
+    Case {
+        holds_reads: true,
+        ..exclusive(holding(case(
+            "many-arguments",
+            "3 clients send commands of 200,000 and 5 million arguments",
+            many_arguments,
         )))
     },
     holding(case(
@@ -244,6 +252,24 @@ fn many_keys(load: &Load) {
         let pairs: String = (0..stored).map(|n| format!(" {number}:{n} 1")).collect();
         client.call(&words(&format!("MSET{pairs}")));
         assert_eq!(client.call(&words(&format!("DEL{keys}"))).last_integer, stored as i64);
+    });
+}
+
+/// The longer ones may be refused. Each takes many times its size.
+fn many_arguments(load: &Load) {
+    load.clients(3, |client, number| {
+        for (count, may_fail) in [(200_000, false), (5_000_000, true)] {
+            let names: String = (0..load.scaled(count)).map(|n| format!(" {n}")).collect();
+            let fields = format!("HPERSIST none:{number} FIELDS {}", load.scaled(count));
+            for command in ["COMMAND GETKEYSANDFLAGS DEL", "SUNION", "GEOPOS none", &fields] {
+                client.send_all([&words(&format!("{command}{names}"))[..]]);
+                let error = client.summary().error;
+                assert!(
+                    error.as_ref().is_none_or(|it| may_fail && it.starts_with("OOM ")),
+                    "{error:?}"
+                );
+            }
+        }
     });
 }
 

@@ -51,7 +51,13 @@ pub(crate) const ZSET_MEMBER_BYTES: usize = 64;
 pub(crate) const HASH_FIELD_BYTES: usize = 48;
 
 /// What an argument may take beside its bytes, while its command runs and as an element of a collection.
-pub const ELEMENT_BYTES: usize = 48;
+pub(crate) const ELEMENT_BYTES: usize = 48;
+
+/// The same if the command answers each argument or keeps a table of them, as all may that lack
+/// [`Flags::BULK`](crate::command::Flags::BULK). It counts from so many arguments on.
+pub const ARGUMENT_WORK_BYTES: usize = 192;
+/// See [`ARGUMENT_WORK_BYTES`].
+pub const MANY_ARGUMENTS: usize = 4096;
 
 /// What an element takes while it is sorted or combined with others.
 pub(crate) const SCRATCH_BYTES: usize = 48;

@@ -121,7 +121,7 @@ mod zset;
 
 pub use access::{Found, KeyRef, Txn, View};
 pub use access_reports::AccessReport;
-pub use budget::{Allowance, ELEMENT_BYTES};
+pub use budget::{ARGUMENT_WORK_BYTES, Allowance, MANY_ARGUMENTS};
 pub use census::{BigKey, TypeSize};
 pub use command::{Args, Block, Command, Run, Spec, lookup};
 pub use defrag::Defragmenter;

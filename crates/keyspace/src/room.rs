@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use resp::Reply;
 
 use crate::access::{Found, KeyRef, View};
+use crate::budget::MANY_ARGUMENTS;
 use crate::command::Flags;
 use crate::hash::Hash;
 use crate::keyspace::{Call, Keyspace};
@@ -273,15 +274,20 @@ impl View<'_> {
         }
     }
 
-    /// Begins a command; `false`: its keys are too large for the room.
+    /// Begins a command; `false`: its arguments or its keys are too large for the room.
     #[inline]
     pub(crate) fn has_room_for(&self, call: &Call<'_>) -> bool {
         self.taken.bytes.set(0);
         let spec = &call.command.spec;
-        self.taken.room.is_none()
-            || spec.flags.has(Flags::GATHERS)
+        let Some(room) = self.taken.room else { return true };
+        let has_room = spec.flags.has(Flags::GATHERS)
             || (spec.is_short() && !spec.flags.has(Flags::COPIES))
-            || self.weigh_keys(call)
+            || self.weigh_keys(call);
+        if call.args.len() >= MANY_ARGUMENTS && spec.replica_bytes(call.args) > room.bytes {
+            self.taken.stop(Lack::Work(spec.replica_bytes(call.args)));
+            return false;
+        }
+        has_room
     }
 
     fn weigh_keys(&self, call: &Call<'_>) -> bool {

@@ -8,7 +8,7 @@ use base::level;
 use base::random::random_u64;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use keyspace::{ELEMENT_BYTES, lookup};
+use keyspace::{ARGUMENT_WORK_BYTES, lookup};
 use memory::{Account, NoRoom};
 use raft::{PAYLOAD_BYTES_MAX, ProposeError};
 use tokio::sync::OwnedSemaphorePermit;
@@ -103,22 +103,22 @@ impl Shard {
         segment.staged.is_some()
     }
 
-    /// Whether the replicas can store the arguments of a request as elements, which take far more than short ones have
-    /// in an entry.
+    /// Whether the replicas have the memory for the arguments of a request. Short ones take far more than they have in
+    /// an entry.
     fn has_memory_for_elements(&self, request: &Request) -> bool {
-        let count_max = self.keyspace.result_bytes_max() as usize / ELEMENT_BYTES;
-        if request.writes.bytes() <= count_max {
+        let bytes_max = self.keyspace.result_bytes_max() as usize;
+        if request.writes.bytes() <= bytes_max / ARGUMENT_WORK_BYTES {
             return true;
         }
-        let (mut records, mut count) = (request.writes.reader(), 0);
+        let (mut records, mut bytes) = (request.writes.reader(), 0);
         copying_in_turn(request.writes.bytes(), || {
             while let Ok(Some(record)) = records.next_record() {
                 record.each_command(&mut |_, args| {
-                    count += lookup(args).map_or(0, |command| command.spec.elements(args));
+                    bytes += lookup(args).map_or(0, |command| command.spec.replica_bytes(args));
                 });
             }
         });
-        count <= count_max
+        bytes <= bytes_max
     }
 
     fn has_stage(&self) -> bool {

@@ -7,6 +7,7 @@
 use std::io;
 
 use bytes::{Buf, BytesMut};
+use keyspace::Args;
 use memory::{
     Account, CHUNK_BYTES, FREE_ROOM_BYTES, Held, NoRoom, SMALL_BYTES_MAX, UNCOUNTED_BYTES_MAX,
 };
@@ -26,7 +27,7 @@ const COPIES: usize = 3;
 const GROWTH: usize = 16;
 
 /// What the parser and the dispatcher need for each argument.
-const ARGUMENT_BYTES: usize = 32;
+const ARGUMENT_BYTES: usize = 48;
 
 impl Connection {
     /// In a crowd: waits for the memory of the input that has arrived, which stays in the kernel meanwhile.
@@ -115,12 +116,55 @@ impl Connection {
         if self.is_skipping { self.skip_input() } else { Ok(true) }
     }
 
+    /// Adds the memory for working on the arguments of a request. `false`: there is none, and it has its reply.
+    #[cold]
+    pub(super) async fn await_argument_room(
+        &mut self,
+        bytes: usize,
+        args: Args<'_>,
+    ) -> Result<bool, End> {
+        self.dispatch.pause_meter();
+        self.release_argument_room();
+        let memory = &self.dispatch.node.host.memory;
+        let held = self.held.get_or_insert_with(|| memory.nothing(Account::Requests).into_buffer());
+        let needed = held.bytes() + bytes;
+        held.expect(needed);
+        let grown = tokio::select! {
+            biased;
+            grown = held.grow(needed) => grown,
+            () = self.stream.left() => return Err(End::Closed),
+        };
+        self.dispatch.refresh(base::unix_ms());
+        match (grown, &mut self.dispatch.session.multi) {
+            (Ok(()), _) => self.argument_bytes = bytes,
+            // It is EXEC, which will say so.
+            (Err(NoRoom), Some(multi)) if args.len() == 1 => multi.refuse_for_memory(),
+            (Err(NoRoom), _) => {
+                self.dispatch.refuse(Reply::error(NoRoom::TEXT));
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Releases that memory if its request has been executed.
+    #[inline]
+    pub(super) fn release_argument_room(&mut self) {
+        if self.argument_bytes > 0
+            && self.dispatch.segment.request.is_empty()
+            && let Some(held) = &mut self.held
+        {
+            held.resize(held.bytes().saturating_sub(std::mem::take(&mut self.argument_bytes)));
+        }
+    }
+
     /// Says that the segment's requests are executed now, which allocates all their copies but the last. Otherwise
     /// those would count twice, and this process might refuse the request's own parts for its other shards.
     #[inline]
     pub(super) fn note_execution(&mut self) {
         if let Some(held) = &mut self.held {
-            held.set_resident((COPIES - 1) * self.dispatch.segment.request.bytes());
+            let copies = (COPIES - 1) * self.dispatch.segment.request.bytes();
+            held.set_resident(copies + self.argument_bytes);
             // One of them may block for ever.
             held.end_loan();
         }

@@ -110,6 +110,8 @@ pub struct Connection {
     input: BytesMut,
     /// The memory of the input, and of the commands since MULTI, unless they are few.
     held: Option<Held>,
+    /// The part of it that is for working on very many arguments.
+    argument_bytes: usize,
     /// The request that is arriving has been refused.
     is_skipping: bool,
     /// No byte of a request has arrived yet.
@@ -154,6 +156,7 @@ impl Connection {
             stream,
             input: BytesMut::new(),
             held: None,
+            argument_bytes: 0,
             is_skipping: false,
             is_new: true,
             parser: Parser::new(),
@@ -359,6 +362,7 @@ impl Connection {
         // Other connections use the buffers while this one waits for the log.
         self.release_buffers();
         self.flush(None).await?;
+        self.release_argument_room();
         self.resolve_invalidations(Seen::Here);
         let Some(mailbox) = self.dispatch.session.mailbox().cloned() else {
             return self.write().await;
@@ -464,6 +468,7 @@ impl Connection {
                 Action::Done => {}
                 Action::Flush => {
                     self.flush(None).await?;
+                    self.release_argument_room();
                     continue;
                 }
                 wait @ (Action::CatchUp | Action::Ask) => {
@@ -478,6 +483,11 @@ impl Connection {
                 Action::AwaitReportTurn { asks_others } => {
                     report_turn = Box::pin(self.await_report_turn(asks_others)).await?;
                     if report_turn.is_some() {
+                        continue;
+                    }
+                }
+                Action::AwaitArgumentRoom(bytes) => {
+                    if Box::pin(self.await_argument_room(bytes, args)).await? {
                         continue;
                     }
                 }
@@ -506,6 +516,7 @@ impl Connection {
         self.count_output();
         drop(report_turn);
         self.yield_if_slow().await;
+        self.release_argument_room();
         // A large last request is sent at the end of the turn, when the input buffer is free again.
         let is_last = || is_last(args, self.dispatch.input_end);
         if self.dispatch.segment.request.bytes() > SEGMENT_HIGH_BYTES && !is_last() {
@@ -513,6 +524,7 @@ impl Connection {
         }
         if self.has_much_output() {
             self.flush(None).await?;
+            self.release_argument_room();
             self.write().await?;
             self.dispatch.check_lease();
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use keyspace::command::Flags;
-use keyspace::{Args, ELEMENT_BYTES, Spec, inner_command};
+use keyspace::{ARGUMENT_WORK_BYTES, Args, Command, MANY_ARGUMENTS, Run, Spec, inner_command};
 use memory::NoRoom;
 use resp::Reply;
 
@@ -12,9 +12,6 @@ use super::{Action, Dispatch};
 use crate::authorize::{self, Refusal};
 use crate::clients::name_bytes;
 use crate::commands::{self, Row, TOO_NEW};
-
-/// Fewer always have their memory.
-const MANY_ARGUMENTS: usize = 100_000;
 
 /// A client may always block on so many keys. Workers share theirs.
 const FREE_AWAITED_KEYS: usize = 8;
@@ -73,11 +70,7 @@ impl Dispatch {
         {
             return Err(self.reject(spec, refusal));
         }
-        // Its leader checks that too, but only after several copies of its arguments.
-        if args.len() > MANY_ARGUMENTS
-            && spec.elements(args) * ELEMENT_BYTES
-                > self.node.shard.keyspace().result_bytes_max() as usize
-        {
+        if args.len() >= MANY_ARGUMENTS && self.exceeds_replicas(spec, target, args) {
             return Err(self.reject(spec, Reply::error(NoRoom::TEXT)));
         }
         if commands::in_subscribe_mode(&self.session)
@@ -91,6 +84,53 @@ impl Dispatch {
             return Err(self.reject(spec, Reply::error(NO_ROOM_FOR_NAMES)));
         }
         Ok((row, target))
+    }
+
+    /// The last gate of a request with very many arguments, and of EXEC: the memory for working on them.
+    #[cold]
+    pub(super) fn admit_arguments(&mut self, bytes: usize) -> Option<Action> {
+        if bytes == 0 || self.has_argument_room {
+            return None;
+        }
+        self.has_argument_room = self.segment.request.is_empty();
+        Some(if self.has_argument_room { Action::AwaitArgumentRoom(bytes) } else { Action::Flush })
+    }
+
+    /// That memory. It is twice as much for the server's own commands, which copy and answer most arguments, and for
+    /// the keys of several shards, each of which gets a command.
+    #[inline]
+    pub(super) fn argument_bytes(&self, row: Row, target: Target, args: Args<'_>) -> usize {
+        if args.len() < MANY_ARGUMENTS {
+            return 0;
+        }
+        let times = match (row, target) {
+            (Row::Server(_), _) => 2,
+            (Row::Data(command), _) if self.spans_shards() => {
+                1 + usize::from(!command.spec.flags.has(Flags::BULK))
+            }
+            (Row::Data(Command { run: Run::Draft(_), .. }), _) | (_, Target::Several(_)) => 1,
+            // Its leader counts that.
+            (Row::Data(_), Target::Shard(_)) => 0,
+        };
+        args.len() * ARGUMENT_WORK_BYTES * times
+    }
+
+    /// Whether a replica could not spare the memory for very many arguments. Its leader would find that out too, but
+    /// only after several copies of them, or after waiting for memory that this request holds.
+    #[cold]
+    fn exceeds_replicas(&self, spec: &Spec, target: Target, args: Args<'_>) -> bool {
+        let times = match target {
+            // Each shard answers for all of them.
+            Target::Several(_) => 2,
+            Target::Shard(_) if self.spans_shards() && !spec.flags.has(Flags::BULK) => 0,
+            Target::Shard(_) => usize::from(spec.flags.has(Flags::DENYOOM)),
+        };
+        times * spec.replica_bytes(args) > self.node.shard.keyspace().result_bytes_max() as usize
+    }
+
+    /// Whether the request may have keys of several shards.
+    fn spans_shards(&self) -> bool {
+        self.needs_all_slots && self.node.router.any_slots().shard().is_none()
     }
 
     /// The gate of a command that is about to block: the memory of its keys.

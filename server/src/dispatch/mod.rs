@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use keyspace::command::Flags;
-use keyspace::{Args, Spec, script};
+use keyspace::{Args, MANY_ARGUMENTS, Run, Spec, script};
 use metrics::Meter;
 use metrics::command_log::Logged;
 use resp::Reply;
@@ -68,6 +68,8 @@ pub enum Action {
         /// It collects its parts from the other processes.
         asks_others: bool,
     },
+    /// Reserve so many bytes until the request has its reply, then offer it again.
+    AwaitArgumentRoom(usize),
     /// Finish the pending segment, which is this request.
     Finish,
     /// Await this result, which may take as long as the client asked for, and reply with it.
@@ -96,6 +98,7 @@ impl Action {
                 | Action::Ask
                 | Action::AwaitPost(_)
                 | Action::AwaitReportTurn { .. }
+                | Action::AwaitArgumentRoom(_)
                 | Action::Pause
         )
     }
@@ -155,6 +158,8 @@ pub struct Dispatch {
     has_asked: bool,
     /// The same for [`Action::AwaitReportTurn`].
     has_report_turn: bool,
+    /// The same for [`Action::AwaitArgumentRoom`].
+    has_argument_room: bool,
     /// Whether this turn has found that it can publish.
     can_publish: bool,
     /// Keys that a tracking client reads, whose values may come from another replica.
@@ -191,6 +196,7 @@ impl Dispatch {
             has_caught_up: false,
             has_asked: false,
             has_report_turn: false,
+            has_argument_room: false,
             can_publish: false,
             pending_invalidations: PendingInvalidations::default(),
             may_log_requests: false,
@@ -247,11 +253,12 @@ impl Dispatch {
         let action = match self.admit(args) {
             Ok((row, target)) => {
                 let action = self.run_with_text(row, target, args);
-                self.admitted = matches!(
+                // These may take so long that the gates have changed.
+                let is_long = matches!(
                     action,
-                    Action::Flush | Action::CatchUp | Action::Ask | Action::AwaitReportTurn { .. }
-                )
-                .then_some(row);
+                    Action::AwaitPost(_) | Action::AwaitArgumentRoom(_) | Action::Pause
+                );
+                self.admitted = (action.is_delay() && !is_long).then_some(row);
                 if self.may_log_requests && !action.is_delay() {
                     self.log(self.node.metrics.large_request(row.spec(), args));
                 }
@@ -270,6 +277,7 @@ impl Dispatch {
         self.commands += 1;
         (self.sent_to_monitors, self.has_caught_up, self.has_asked, self.has_report_turn) =
             Default::default();
+        self.has_argument_room = false;
         if self.session.reply_mode == ReplyMode::Skip {
             self.session.reply_mode = ReplyMode::On;
         }
@@ -309,7 +317,14 @@ impl Dispatch {
             return action;
         }
         if self.session.multi.is_some() && !runs_inside_multi(row) {
-            return self.queue(row, args);
+            return self.queue(row, target, args);
+        }
+        // One that blocks must not keep that memory. Its keys count as names.
+        if args.len() >= MANY_ARGUMENTS
+            && !may_block(row, args)
+            && let Some(action) = self.admit_arguments(self.argument_bytes(row, target, args))
+        {
+            return action;
         }
         self.session.asking = false;
         if let Target::Several(command) = target {
@@ -360,6 +375,11 @@ impl Dispatch {
         }
         Action::Done
     }
+}
+
+fn may_block(row: Row, args: Args<'_>) -> bool {
+    let Row::Data(command) = row else { return false };
+    matches!(command.run, Run::Block(block) if (block.timeout_ms)(args).is_some())
 }
 
 /// Whether a command runs at once inside MULTI, instead of being queued.

@@ -73,7 +73,7 @@ impl Dispatch {
         }
         if let ServerRun::Transaction(which) = command.run {
             let action = self.run_transaction(which, shard, args);
-            if !matches!(action, Action::Flush) {
+            if !action.is_delay() {
                 self.meter.begin(&command.spec);
             }
             return action;

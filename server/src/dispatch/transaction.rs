@@ -8,7 +8,7 @@ use keyspace::{Args, Published};
 use resp::Reply;
 use shard::{RunAs, Watch, WatchedKey};
 
-use super::target::CROSSSLOT;
+use super::target::{CROSSSLOT, Target};
 use super::{Action, Dispatch, Exec};
 use crate::authorize;
 use crate::commands::{Row, Transaction};
@@ -19,7 +19,7 @@ const QUEUED: Reply<'static> = Reply::Status(std::borrow::Cow::Borrowed("QUEUED"
 
 impl Dispatch {
     /// Queues a command for EXEC.
-    pub(super) fn queue(&mut self, row: Row, args: Args<'_>) -> Action {
+    pub(super) fn queue(&mut self, row: Row, target: Target, args: Args<'_>) -> Action {
         let run = match row {
             Row::Data(command) if !command.spec.flags.has(Flags::NO_MULTI) => {
                 QueuedRun::Data(command)
@@ -29,8 +29,9 @@ impl Dispatch {
                 return self.refuse(Reply::error("ERR Command not allowed inside a transaction"));
             }
         };
-        let db = self.session.db;
+        let (db, argument_bytes) = (self.session.db, self.argument_bytes(row, target, args));
         let multi = self.session.multi.as_mut().expect("the caller checked");
+        multi.argument_bytes += argument_bytes;
         if !multi.push(run, db, args, self.node.router.databases()) {
             return self.refuse(Reply::error("ERR the transaction is too large"));
         }
@@ -95,6 +96,12 @@ impl Dispatch {
     }
 
     fn exec(&mut self) -> Action {
+        let multi = self.session.multi.as_ref().filter(|multi| !multi.refused);
+        if let Some(bytes @ 1..) = multi.map(|multi| multi.argument_bytes)
+            && let Some(action) = self.admit_arguments(bytes)
+        {
+            return action;
+        }
         authorize::recheck(&self.node, &mut self.session);
         let Some(multi) = &self.session.multi else {
             return self.reply(&Reply::error("ERR EXEC without MULTI"));

@@ -70,6 +70,8 @@ pub struct Multi {
     pub queued: Vec<Queued>,
     /// Bytes of their arguments.
     pub bytes: usize,
+    /// The memory for working on the arguments of those that have very many.
+    pub argument_bytes: usize,
     /// The memory of the names that they may keep.
     pub name_bytes: usize,
     /// It was dropped, since the process has too little memory.

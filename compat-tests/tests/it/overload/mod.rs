@@ -6,6 +6,7 @@ mod full;
 mod locked_slots;
 mod long_replies;
 mod machines;
+mod many_arguments;
 mod margin;
 mod multiplied;
 mod reserve;

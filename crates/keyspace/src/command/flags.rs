@@ -113,6 +113,9 @@ impl Flags {
     pub const REPORTS: Flags = Flags(1 << 47);
     /// Not in Redis: a write that may add data although it has no `DENYOOM` (XREADGROUP, EXPIRE, RENAME).
     pub const GROWS: Flags = Flags(1 << 48);
+    /// Not in Redis: takes its arguments one by one, and neither answers each nor keeps a table of them. So it needs
+    /// little memory for very many (DEL, RPUSH).
+    pub const BULK: Flags = Flags(1 << 49);
 
     /// The union of both.
     pub const fn and(self, other: Flags) -> Flags {

@@ -5,6 +5,7 @@ use super::{
     Misses, NeededLevel,
 };
 use crate::across::Spread;
+use crate::budget::{ARGUMENT_WORK_BYTES, ELEMENT_BYTES, MANY_ARGUMENTS};
 use crate::events::Events;
 use crate::psync::Repeat;
 use crate::slot::slot_of;
@@ -233,6 +234,18 @@ impl Spec {
     #[inline]
     pub fn elements(&self, args: &[&[u8]]) -> usize {
         if self.flags.has(Flags::DENYOOM) { args.len().saturating_sub(2) } else { 0 }
+    }
+
+    /// What a replica that runs the command needs for these arguments, beside their bytes.
+    #[inline]
+    pub fn replica_bytes(&self, args: &[&[u8]]) -> usize {
+        match args.len() {
+            ..MANY_ARGUMENTS => self.elements(args) * ELEMENT_BYTES,
+            count if self.flags.has(Flags::BULK) || self.flags.has(Flags::INTERNAL) => {
+                count * ELEMENT_BYTES
+            }
+            count => count * ARGUMENT_WORK_BYTES,
+        }
     }
 
     /// Whether the arity allows `count` arguments, the name included.

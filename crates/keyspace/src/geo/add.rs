@@ -21,7 +21,7 @@ pub(super) const GEOADD: Command = Command {
         summary: "Adds members with their positions to a sorted set, or changes their positions.",
         arity: -5,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::BULK),
         args: &[
             Arg::key("key"),
             Arg::new(

@@ -26,7 +26,7 @@ pub(super) const HSETEX: Command = Command {
         summary: "Sets fields of a hash together with their expiry, also only if all or none of them exist.",
         arity: -6,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST).and(Flags::BULK),
         args: &[
             Arg::key("key"),
             Arg::new(

@@ -26,7 +26,7 @@ pub(super) const PFADD: Command = Command {
         summary: "Adds elements to a HyperLogLog; returns whether its estimate may have changed.",
         arity: -2,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST).and(Flags::BULK),
         args: &[Arg::key("key"), Arg::new("element", ArgKind::String).optional().multiple()],
         access: AccessRule::All(KeyAccess::Inserts),
         events: Events::change(Class::String, |_| "pfadd"),

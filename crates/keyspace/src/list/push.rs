@@ -49,7 +49,7 @@ const fn row(name: &'static str, since: &'static str, summary: &'static str) -> 
         summary,
         arity: -3,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST).and(Flags::BULK),
         args: ARGS,
         access: AccessRule::All(KeyAccess::Inserts),
         ..Spec::BASE

@@ -24,7 +24,7 @@ pub(super) const XACK: Command = Command {
         summary: "Acknowledges entries, which removes them from the group's pending entries.",
         arity: -4,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::FAST).and(Flags::BULK),
         args: &[
             Arg::key("key"),
             Arg::new("group", ArgKind::String),

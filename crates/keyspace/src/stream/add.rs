@@ -29,7 +29,7 @@ pub(super) const XADD: Command = Command {
         summary: "Adds an entry at the end of a stream.",
         arity: -5,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST).and(Flags::BULK),
         args: &[
             Arg::key("key"),
             Arg::keyword("nomkstream", "NOMKSTREAM").optional(),

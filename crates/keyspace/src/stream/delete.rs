@@ -25,7 +25,7 @@ pub(super) const XDEL: Command = Command {
         summary: "Deletes entries of a stream.",
         arity: -3,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::FAST).and(Flags::BULK),
         args: &[Arg::key("key"), Arg::new("id", ArgKind::String).multiple()],
         access: AccessRule::All(KeyAccess::Deletes),
         events: Events::change(Class::Stream, |_| "xdel"),

@@ -93,7 +93,7 @@ pub(super) const MSET: Command = Command {
         summary: "Sets several keys to strings, atomically.",
         arity: -3,
         keys: Keys::PAIRS,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::BULK),
         args: PAIRS,
         access: AccessRule::All(KeyAccess::Overwrites),
         events: Events::changed(|notifier, _| notify_set_many(notifier, false)),
@@ -169,7 +169,7 @@ pub(super) const MSETEX: Command = Command {
         summary: "Sets several keys to strings, atomically, with SET's conditions and times.",
         arity: -4,
         keys: Keys::CountedPairs { at: 1 },
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::MOVABLE_KEYS),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::MOVABLE_KEYS).and(Flags::BULK),
         args: &[
             Arg::new("numkeys", ArgKind::Integer),
             DATA,

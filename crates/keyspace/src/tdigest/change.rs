@@ -68,7 +68,7 @@ pub(super) const TDIGEST_ADD: Command = Command {
         complexity: "O(N) for N observations",
         summary: "Adds observations to a t-digest.",
         arity: -3,
-        flags: FLAGS,
+        flags: FLAGS.and(Flags::BULK),
         args: &[Arg::key("key"), Arg::new("value", ArgKind::Double).multiple()],
         ..ROW
     },

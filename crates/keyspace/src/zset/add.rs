@@ -23,7 +23,7 @@ pub(super) const ZADD: Command = Command {
         summary: "Adds members to a sorted set, or changes their scores.",
         arity: -4,
         keys: Keys::FIRST,
-        flags: FLAGS,
+        flags: FLAGS.and(Flags::BULK),
         args: &[
             Arg::key("key"),
             Arg::new(

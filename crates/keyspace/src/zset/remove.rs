@@ -21,7 +21,7 @@ pub(super) const ZREM: Command = Command {
         summary: "Removes members from a sorted set.",
         arity: -3,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::FAST).and(Flags::BULK),
         args: &[Arg::key("key"), Arg::new("member", ArgKind::String).multiple()],
         access: AccessRule::All(KeyAccess::Deletes),
         events: Events::change(Class::SortedSet, |_| "zrem"),
