@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use keyspace::command::Flags;
-use keyspace::{ARGUMENT_WORK_BYTES, Args, Command, MANY_ARGUMENTS, Run, Spec, inner_command};
+use keyspace::{ARGUMENT_WORK_BYTES, Args, MANY_ARGUMENTS, Spec, inner_command};
 use memory::NoRoom;
 use resp::Reply;
 
@@ -108,8 +108,8 @@ impl Dispatch {
             (Row::Data(command), _) if self.spans_shards() => {
                 1 + usize::from(!command.spec.flags.has(Flags::BULK))
             }
-            (Row::Data(Command { run: Run::Draft(_), .. }), _) | (_, Target::Several(_)) => 1,
-            // Its leader counts that.
+            (Row::Data(_), Target::Several(_)) => 1,
+            // Its leader counts that, also for a script.
             (Row::Data(_), Target::Shard(_)) => 0,
         };
         args.len() * ARGUMENT_WORK_BYTES * times
