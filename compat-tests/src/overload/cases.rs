@@ -50,7 +50,7 @@ const fn holding(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 42] = [
+pub const CASES: [Case; 45] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -141,6 +141,13 @@ pub const CASES: [Case; 42] = [
         reading_crowd,
     )),
     exclusive(case("writing-crowd", "6,000 clients SET 100 KB at once", writing_crowd)),
+    exclusive(case("key-crowd", "9,000 clients MGET 450 keys at once", |load| {
+        key_crowd(load, 9000, 450, 1)
+    })),
+    exclusive(case("piped-crowd", "9,000 clients pipeline 60 reads of all shards", |load| {
+        key_crowd(load, 9000, 1, 60)
+    })),
+    case("wide-reads", "300 clients MGET 10,000 keys", |load| key_crowd(load, 300, 10_000, 1)),
     exclusive(case("handshakes", "9,000 TLS handshakes begin at one machine", handshakes)),
     exclusive(case("large-index", "an index does not fit, until keys are deleted", large_index)),
 ];
@@ -547,6 +554,17 @@ fn reading_crowd(load: &Load) {
 fn writing_crowd(load: &Load) {
     let crowd = crowd(load, 6000, &[&["SET", "upload", &"x".repeat(100_000)]]);
     crowd.into_iter().for_each(|socket| expect_start(socket, b"+OK\r\n+OK\r\n"));
+}
+
+/// Each client pipelines so many MGETs of keys that do not exist.
+fn key_crowd(load: &Load, clients: usize, keys: usize, commands: usize) {
+    let names: Vec<String> = (0..keys * commands).map(|n| n.to_string()).collect();
+    let mget = |keys| ["MGET"].into_iter().chain(<[String]>::iter(keys).map(String::as_str));
+    let mgets: Vec<Vec<&str>> = names.chunks(keys).map(|keys| mget(keys).collect()).collect();
+    let crowd = crowd(load, clients, &mgets.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    let replies =
+        format!("+OK\r\n{}", format!("*{keys}\r\n{}", "$-1\r\n".repeat(keys)).repeat(commands));
+    crowd.into_iter().for_each(|socket| expect_start(socket, replies.as_bytes()));
 }
 
 fn expect_start(mut socket: TcpStream, expected: &[u8]) {

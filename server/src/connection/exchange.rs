@@ -19,7 +19,7 @@ use shard::{Inbox, SegmentReceiver};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::turns::{Pipelines, Turns};
+use super::turns::{Turns, Window};
 use crate::clients::Client;
 
 /// Long enough for a runtime to poll the kernel once.
@@ -56,7 +56,7 @@ pub struct Exchange {
     pub(super) chunks: Arc<Turns>,
     /// For long pipelines, and for reports on the server.
     pub(super) commands: Turns,
-    pub(super) pipelines: Pipelines,
+    pub(super) pipelines: Window,
 }
 
 /// The registered connections, by index.
@@ -79,7 +79,7 @@ impl Exchange {
             connections: Mutex::default(),
             chunks: Arc::default(),
             commands: Turns::default(),
-            pipelines: Pipelines::default(),
+            pipelines: Window::of_pipelines(),
         };
         exchange.note_check(&mut exchange.connections.lock(), raft::uptime());
         Arc::new(exchange)

@@ -51,6 +51,7 @@ pub use self::exchange::Exchange;
 use self::latency::TurnLatency;
 pub use self::moving::Moved;
 use self::stream::{ClientStream, End};
+pub(crate) use self::turns::Window;
 use crate::clients::Mailbox;
 use crate::clients::{Client, TlsNeed};
 use crate::dispatch::{Action, Dispatch, Exec};
@@ -81,6 +82,9 @@ const SHARED_TURN_MAX: Duration = Duration::from_micros(200);
 
 /// The clock is read after this many fast commands.
 const FAST_COMMANDS: u64 = 128;
+
+/// A command with so many arguments takes its turn before it runs, since thousands may arrive at once.
+const SLOW_ARGUMENTS: usize = 1024;
 
 /// A longer argument is probably a script rather than a key, and not worth hashing in advance.
 const PREFETCH_KEY_BYTES_MAX: usize = 256;
@@ -414,6 +418,9 @@ impl Connection {
             let mut args = ArgVec::new();
             match parser.next_into(input, &self.limits(), &mut args) {
                 Ok(true) => {
+                    if args.len() >= SLOW_ARGUMENTS {
+                        self.await_turn().await;
+                    }
                     if self.request(&args).await? == StopReason::Blocking {
                         return Ok(StopReason::Blocking);
                     } else if self.dispatch.session.unconfirmed.needs_rest() {
@@ -562,13 +569,18 @@ impl Connection {
             }
         };
         if is_due {
-            self.dispatch.pause_meter();
-            // Boxed, or every connection's future would have room for it.
-            Box::pin(self.sink.0.commands.next()).await;
-            self.turn_since = None;
-            if !is_queuing {
-                self.dispatch.refresh(unix_ms());
-            }
+            self.await_turn().await;
+        }
+    }
+
+    /// Lets the small commands of other clients pass.
+    async fn await_turn(&mut self) {
+        self.dispatch.pause_meter();
+        // Boxed, or every connection's future would have room for it.
+        Box::pin(self.sink.0.commands.next()).await;
+        self.turn_since = None;
+        if self.dispatch.segment.request.is_empty() {
+            self.dispatch.refresh(unix_ms());
         }
     }
 
@@ -621,18 +633,16 @@ impl Connection {
         let dispatch = &mut self.dispatch;
         let mut segment = std::mem::take(&mut dispatch.segment);
         segment.request.may_divide = true;
-        let is_long_pipeline = exec.is_none() && pieces::is_long_pipeline(&segment);
-        let (router, needs_all_slots) = (&dispatch.node.router, segment.request.needs_all_slots);
-        let mut segment = match exec.as_mut().filter(|exec| !exec.watches.is_empty()) {
-            // Boxed, or every connection's future would have room for a renewal.
-            Some(exec) => {
-                Box::pin(router.execute_watched(&self.sink, segment, &mut exec.watches)).await
-            }
-            None if is_long_pipeline => Box::pin(self.execute_in_turn(segment)).await?,
-            None => router.execute(&self.sink, dispatch.shard, segment).await,
+        let (keys, needs_all_slots) =
+            (std::mem::take(&mut dispatch.segment_keys), segment.request.needs_all_slots);
+        let watches = exec.as_mut().map(|exec| &mut exec.watches).filter(|it| !it.is_empty());
+        let mut segment = match watches.is_none() && !pieces::takes_turns(&segment, keys) {
+            true => dispatch.node.router.execute(&self.sink, dispatch.shard, segment).await,
+            // Boxed, or every connection's future would have room for the renewal of a watch.
+            false => Box::pin(self.execute_in_turn(segment, keys, watches)).await?,
         };
         if let Outcome::TooLong(_) | Outcome::Partial(_) = segment.response.outcome {
-            Box::pin(self.flush_in_pieces(&mut segment, needs_all_slots)).await?;
+            Box::pin(self.flush_in_pieces(&mut segment, keys, needs_all_slots)).await?;
         }
         if segment.response.outcome != Outcome::Done {
             self.close_if_single_redis(why_unanswered(segment.response.outcome)).await?;

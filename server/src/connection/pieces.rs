@@ -1,39 +1,85 @@
 //! Sends a pipeline in pieces, one after the other, if it is too long for one transaction or its replies for their
-//! room.
+//! room. Large requests and their pieces wait for their turn.
 //!
 //! A pipeline promises order, not atomicity. Between its pieces, other clients get their keys, and its replies are
 //! written instead of piling up.
 
-use shard::{Outcome, Segment};
+use shard::{Outcome, Segment, Watch};
 
 use super::stream::End;
+use super::turns::Place;
 use super::{Connection, OUTPUT_HIGH_BYTES};
 use crate::dispatch::Dispatch;
+use crate::node::Node;
 
 /// A pipeline of so many commands waits its turn among the others of its thread.
 const LONG_RECORDS_MIN: usize = 64;
 
+/// A request across shards does so among those of its process, from so many keys on. From the second number on, it
+/// uses another window.
+const SOME_KEYS_MIN: usize = 16;
+const MANY_KEYS_MIN: usize = 256;
+
+/// For each such time that a commit takes at least, one more window of keys is on its way. Delays that the load itself
+/// causes must not count.
+const COMMIT_MS_PER_WINDOW: usize = 10;
+
+/// Whether a request with so many keys may have to wait for others.
 #[inline]
-pub(super) fn is_long_pipeline(segment: &Segment) -> bool {
+pub(super) fn takes_turns(segment: &Segment, keys: usize) -> bool {
+    is_long_pipeline(segment) || (keys >= SOME_KEYS_MIN && segment.request.needs_all_slots)
+}
+
+fn is_long_pipeline(segment: &Segment) -> bool {
     segment.request.records() >= LONG_RECORDS_MIN && segment.request.blocking().is_none()
 }
 
 impl Connection {
-    /// Executes a long pipeline, or a piece of one, once few enough others are on their way.
-    pub(super) async fn execute_in_turn(&self, segment: Box<Segment>) -> Result<Box<Segment>, End> {
+    /// Executes a request with so many keys, or a piece of one, once few enough others are on their way.
+    pub(super) async fn execute_in_turn(
+        &self,
+        segment: Box<Segment>,
+        keys: usize,
+        watches: Option<&mut Vec<Watch>>,
+    ) -> Result<Box<Segment>, End> {
+        let Dispatch { node, shard, .. } = &self.dispatch;
         let place = tokio::select! {
             biased;
-            place = self.sink.0.pipelines.place() => place,
+            place = self.place(&segment, keys) => place,
             () = self.stream.left() => return Err(End::Closed),
         };
-        let Dispatch { node, shard, .. } = &self.dispatch;
-        Ok(place.during(node.router.execute(&self.sink, *shard, segment)).await)
+        // Boxed only now, since thousands may be waiting.
+        let execution = Box::pin(async {
+            match watches {
+                None => node.router.execute(&self.sink, *shard, segment).await,
+                Some(watches) => node.router.execute_watched(&self.sink, segment, watches).await,
+            }
+        });
+        Ok(match place {
+            Some(place) => place.during(execution).await,
+            None => execution.await,
+        })
+    }
+
+    async fn place(&self, segment: &Segment, keys: usize) -> Option<Place<'_>> {
+        let Node { router, host, .. } = &*self.dispatch.node;
+        if keys >= SOME_KEYS_MIN && router.is_spread(&segment.request) {
+            let commit = router.peers().health().detector().longest_commit_time();
+            let windows = 1 + commit.as_millis() as usize / COMMIT_MS_PER_WINDOW;
+            let window = &host.key_windows[usize::from(keys >= MANY_KEYS_MIN)];
+            Some(window.place(keys.div_ceil(windows)).await)
+        } else if is_long_pipeline(segment) {
+            Some(self.sink.0.pipelines.place(1).await)
+        } else {
+            None
+        }
     }
 
     /// Executes the rest of a pipeline, and takes its replies over. Leaves it as done, without any.
     pub(super) async fn flush_in_pieces(
         &mut self,
         whole: &mut Segment,
+        keys: usize,
         needs_all_slots: bool,
     ) -> Result<(), End> {
         let (mut piece, all) = (Box::<Segment>::default(), whole.request.records());
@@ -74,7 +120,7 @@ impl Connection {
             piece.clear();
             piece.request = whole.request.piece(first, records_max);
             (piece.request.needs_all_slots, sent) = (needs_all_slots, piece.request.records());
-            piece = self.execute_in_turn(piece).await?;
+            piece = self.execute_in_turn(piece, keys * sent / all, None).await?;
         }
         (whole.response.outcome, whole.usual_room) = (Outcome::Done, piece.usual_room);
         Ok(())

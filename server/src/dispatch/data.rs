@@ -41,6 +41,7 @@ impl Dispatch {
             }
         }
         self.open_segment(shard);
+        self.segment_keys += self.keys;
         let request = &mut self.segment.request;
         match run {
             Run::Read(_) => request.read(db, args, silent),

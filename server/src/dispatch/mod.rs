@@ -127,6 +127,8 @@ pub struct Dispatch {
     pub segment: Box<Segment>,
     /// The shard of the pending segment.
     pub shard: u32,
+    /// How many keys it names, in a cluster.
+    pub segment_keys: usize,
     /// Replies that are ready to be sent, before those of the segment.
     pub out: Replies,
     /// Where reads can be answered.
@@ -138,6 +140,8 @@ pub struct Dispatch {
     owned: bool,
     /// Whether the request runs only on a shard that owns all slots.
     needs_all_slots: bool,
+    /// How many keys the request names, in a cluster.
+    keys: usize,
     /// Unix time in milliseconds at the start of the turn.
     pub now_ms: u64,
     /// The time by which keys expire: the same, unless this node's clock is wrong.
@@ -181,11 +185,13 @@ impl Dispatch {
             node,
             session,
             segment: Box::default(),
+            segment_keys: 0,
             out: Replies::default(),
             reads: Reads::Leader,
             admission: Admission::NONE,
             owned: true,
             needs_all_slots: false,
+            keys: 0,
             now_ms: 0,
             shard_ms: 0,
             last: None,

@@ -30,6 +30,7 @@ pub(super) enum Target {
 struct Slots {
     first: Option<u16>,
     are_several: bool,
+    keys: usize,
 }
 
 impl Slots {
@@ -38,6 +39,7 @@ impl Slots {
     fn add(&mut self, spec: &Spec, args: Args<'_>) -> bool {
         let found = spec.key_indexes(args, &mut |index| {
             let slot = slot_of(args[index]);
+            self.keys += 1;
             self.are_several |= *self.first.get_or_insert(slot) != slot;
         });
         found.is_ok()
@@ -47,7 +49,7 @@ impl Slots {
 impl Dispatch {
     /// The shards that a request is for. Fails if no shard can execute it, or if the client has to ask another node.
     pub(super) fn target(&mut self, row: Row, args: Args<'_>) -> Result<Target, Reply<'static>> {
-        (self.owned, self.needs_all_slots) = (true, false);
+        (self.owned, self.needs_all_slots, self.keys) = (true, false, 0);
         if let Row::Data(command) = row
             && command.spec.group == Group::Search
             && self.needs_own_way(command)
@@ -60,6 +62,7 @@ impl Dispatch {
         let spec = row.spec();
         let mut slots = Slots::default();
         let is_well_formed = slots.add(spec, args);
+        self.keys = slots.keys;
         let has_rules = spec.refused_in_cluster.is_some() || spec.reaches_any_slot.is_some();
         if (has_rules || spec.flags.has(Flags::RUNS_COMMAND))
             && self.check_rules(spec, args, &mut slots)?

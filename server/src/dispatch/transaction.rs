@@ -32,6 +32,7 @@ impl Dispatch {
         let (db, argument_bytes) = (self.session.db, self.argument_bytes(row, target, args));
         let multi = self.session.multi.as_mut().expect("the caller checked");
         multi.argument_bytes += argument_bytes;
+        multi.keys += self.keys;
         if !multi.push(run, db, args, self.node.router.databases()) {
             return self.refuse(Reply::error("ERR the transaction is too large"));
         }
@@ -154,6 +155,7 @@ impl Dispatch {
             watch.flag.set();
         }
         self.open_segment(shard);
+        self.segment_keys += multi.keys;
         if logs_messages {
             multi.queued.iter_mut().filter(|it| it.publishes()).for_each(|it| self.log_message(it));
         }

@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 
 use super::Node;
 use super::starting::Starting;
+use crate::connection::Window;
 use crate::process::threads::{ClientThreads, cores};
 use crate::pubsub::{Peer, Post};
 
@@ -46,6 +47,8 @@ pub struct Host {
     pub(crate) loading: Arc<Semaphore>,
     /// A permit for each command that collects a report from all processes.
     pub(crate) reports: Arc<Semaphore>,
+    /// For requests across shards with dozens of keys, and for those with more, which must not hold up the first.
+    pub(crate) key_windows: [Window; 2],
     /// Held during periodic work that blocks, so that all nodes together need one thread for it.
     pub(crate) chores: tokio::sync::Mutex<()>,
     /// Each node that a machine had at its start has come as far as it can, or has failed.
@@ -129,6 +132,7 @@ impl Host {
             threads: ClientThreads::default(),
             loading: Arc::new(Semaphore::new(cores().max(2))),
             reports: Arc::new(Semaphore::new(REPORTS_MAX)),
+            key_windows: [Window::of_keys(), Window::of_keys()],
             chores: tokio::sync::Mutex::default(),
             obstacle: Mutex::default(),
             nodes: Mutex::default(),

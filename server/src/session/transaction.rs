@@ -70,6 +70,8 @@ pub struct Multi {
     pub queued: Vec<Queued>,
     /// Bytes of their arguments.
     pub bytes: usize,
+    /// How many keys they name, in a cluster.
+    pub keys: usize,
     /// The memory for working on the arguments of those that have very many.
     pub argument_bytes: usize,
     /// The memory of the names that they may keep.

@@ -10,7 +10,7 @@ use crate::router::Router;
 impl Router {
     /// Whether a request has keys of any slots, and no shard owns all.
     #[inline]
-    pub(super) fn is_spread(&self, request: &Request) -> bool {
+    pub fn is_spread(&self, request: &Request) -> bool {
         request.needs_all_slots && self.mode().forwards() && self.any_slots.shard().is_none()
     }
 
