@@ -71,6 +71,10 @@ fn a_transaction_and_a_script_find_their_own_writes_and_indexes() {
     let replies = run(&mut client, lines);
     assert_eq!(keys(&replies.items()[2]), ["d:new", "d:stays"]);
     assert_eq!(keys(&replies.items()[4]), ["d:stays"]);
+    // It has no time left for searches when it comes to the second one.
+    let lines = "MULTI; FT.SEARCH i * NOCONTENT; EVAL for\tn=1,3e7\tdo\tend 0; \
+        FT.CREATE late PREFIX 1 d:s SCHEMA g TAG; FT.SEARCH late @g:{x} NOCONTENT; EXEC";
+    assert_eq!(keys(&run(&mut client, lines).items()[3]), ["d:stays"]);
     let take = "local\tr=redis.call('ft.search','i','@g:{x}','nocontent')redis.call('del',r[2])return\tr[2]";
     assert_eq!(run(&mut client, &format!("EVAL {take} 0")).text(), "d:new");
     assert_eq!(found(&mut client, "i", "@g:{x}"), ["d:stays"]);

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use base::level;
 use resp::{Protocol, Reply};
-use search::{Budget, Change, Definitions, Error, Joined, KeyType, Moment, Part, Request, Round};
+use search::{
+    Budget, Change, Definitions, Error, Joined, KeyType, Moment, Part, Request, Round, Wait,
+};
 
 use crate::command::{Args, Flags, lookup};
 use crate::json;
@@ -114,7 +116,12 @@ impl Drafting<'_> {
         }
         let number = base::random::random_u64();
         round.moment = Moment::Keep(number);
-        self.parts(&round, args)?;
+        let is_own = |part: &Part| matches!(part.waits(), Some(Wait::Building(_)));
+        if self.parts(&round, args)?.iter().any(is_own) {
+            // The transaction has created the index, which exists only on its draft.
+            round.moment = Moment::Now;
+            return self.rounds(&request, round, args);
+        }
         Ok(Reply::Error(format!("{LATER_SEARCH}{number}").into()))
     }
 

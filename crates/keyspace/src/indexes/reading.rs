@@ -263,7 +263,7 @@ fn draft_part(
             Reading { round: &round, slots: None, room: reading.room.clone(), ..*reading }
                 .answer(&seen)
         }
-        Moment::Keep(_) if !is_kept => Err(Error::TooLong),
+        Moment::Keep(_) if !is_kept => Ok(Part::wait(Wait::Building(0))),
         Moment::Keep(number) => {
             keyspace.indexes.moments.keep(number, seen).map(|()| Part::wait(Wait::Unsettled))
         }
