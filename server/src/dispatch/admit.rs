@@ -119,13 +119,18 @@ impl Dispatch {
     /// only after several copies of them, or after waiting for memory that this request holds.
     #[cold]
     fn exceeds_replicas(&self, spec: &Spec, target: Target, args: Args<'_>) -> bool {
-        let times = match target {
+        let (bytes, flags) = (spec.replica_bytes(args), spec.flags);
+        let counted = match target {
             // Each shard answers for all of them.
-            Target::Several(_) => 2,
-            Target::Shard(_) if self.spans_shards() && !spec.flags.has(Flags::BULK) => 0,
-            Target::Shard(_) => usize::from(spec.flags.has(Flags::DENYOOM)),
+            Target::Several(_) => 2 * bytes,
+            Target::Shard(_) if self.spans_shards() => {
+                bytes * usize::from(flags.has(Flags::BULK.and(Flags::DENYOOM)))
+            }
+            Target::Shard(_) if flags.has(Flags::WRITE) => bytes,
+            // Only one replica runs it.
+            Target::Shard(_) => bytes / 2,
         };
-        times * spec.replica_bytes(args) > self.node.shard.keyspace().result_bytes_max() as usize
+        counted > self.node.shard.keyspace().result_bytes_max() as usize
     }
 
     /// Whether the request may have keys of several shards.
