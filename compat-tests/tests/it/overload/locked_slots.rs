@@ -22,7 +22,7 @@ fn start() -> (Standalone, Client) {
 }
 
 fn store_texts(client: &mut Client) {
-    client.call(&["MSET", "{hot}a", &"ab".repeat(8000), "{hot}b", &"ba".repeat(8000)]);
+    client.call(&["MSET", "{hot}a", &"ab".repeat(5500), "{hot}b", &"ba".repeat(5500)]);
 }
 
 /// Sends commands on a new connection, which is closed after their replies.
@@ -55,7 +55,7 @@ fn passes(port: u16, other: &mut Client, commands: &str) -> bool {
         has_passed |= waiting.iter_mut().all(|(socket, replies)| !has_ended(socket, replies));
         waiting.into_iter().for_each(|(socket, replies)| drop(finish(socket, replies)));
     }
-    assert!(finish(long, replies).contains(":15999"));
+    assert!(finish(long, replies).contains(":10999"));
     has_passed
 }
 
@@ -90,6 +90,6 @@ fn a_long_read_of_a_pipeline_does_not_hold_up_writes() {
     while !has_ended(&mut long, &mut replies) {
         is_between |= other.call(&["INCRBY", "{hot}n", "0"]).integer() == 1;
     }
-    assert_eq!(finish(long, replies), ":1\r\n:15999\r\n:2\r\n+OK\r\n");
+    assert_eq!(finish(long, replies), ":1\r\n:10999\r\n:2\r\n+OK\r\n");
     assert!(is_between);
 }

@@ -29,8 +29,8 @@ fn a_reply_is_not_built_without_the_memory_for_it() {
 
 /// Runs a command for each number up to `count`, which is `n` in its arguments.
 fn repeat(client: &mut Client, count: usize, args: &str) {
-    for first in (1..=count).step_by(50_000) {
-        let script = format!("for n = {first}, {} do redis.call({args}) end", first + 49_999);
+    for first in (1..=count).step_by(1000) {
+        let script = format!("for n = {first}, {} do redis.call({args}) end", first + 999);
         assert_eq!(client.call(&["EVAL", &script, "0"]), Value::Null);
     }
 }
@@ -72,9 +72,11 @@ fn nor_is_one_of_very_many_short_elements() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn nor_is_that_of_a_query_with_many_columns() {
     let node = Standalone::start(&["memory-limit=300mb", "fsync=no"]);
-    let mut client = node.client();
+    // A search that nearly fits is repeated for a minute.
+    let mut client = Client::connect_within(node.port, 3 * LIMIT).expect("it listens");
     call(&mut client, "FT.CREATE i SCHEMA n NUMERIC");
     repeat(&mut client, 50_000, "'hset', n, 'n', n");
     for first in ["LOAD 1 @n", "GROUPBY 1 @n"] {
