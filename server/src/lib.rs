@@ -15,7 +15,7 @@
 //! | `data_copy`, `protection` | the same |
 //! | `node` | holds the state of a node, and `node::host` what those of a process share |
 //! | `session`, `acl`, `tracking`, `pubsub`, `clients`, `config` | that state, and the state of one connection |
-//! | `process`, `catalog`, `redis_conf` | import no other module |
+//! | `process`, `catalog`, `redis_conf`, `window` | import no other module |
 //!
 //! | topic | where |
 //! |---|---|
@@ -67,6 +67,7 @@ mod session;
 mod shared_config;
 mod tracking;
 mod up;
+mod window;
 
 use std::error::Error;
 use std::process::ExitCode;

@@ -19,8 +19,9 @@ use shard::{Inbox, SegmentReceiver};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::turns::{Turns, Window};
+use super::turns::Turns;
 use crate::clients::Client;
+use crate::window::Window;
 
 /// Long enough for a runtime to poll the kernel once.
 const ONE_POLL: Duration = Duration::from_millis(1);

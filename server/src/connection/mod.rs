@@ -51,7 +51,6 @@ pub use self::exchange::Exchange;
 use self::latency::TurnLatency;
 pub use self::moving::Moved;
 use self::stream::{ClientStream, End};
-pub(crate) use self::turns::Window;
 use crate::clients::Mailbox;
 use crate::clients::{Client, TlsNeed};
 use crate::dispatch::{Action, Dispatch, Exec};

@@ -7,10 +7,10 @@
 use shard::{Outcome, Segment, Watch};
 
 use super::stream::End;
-use super::turns::Place;
 use super::{Connection, OUTPUT_HIGH_BYTES};
 use crate::dispatch::Dispatch;
 use crate::node::Node;
+use crate::window::Place;
 
 /// A pipeline of so many commands waits its turn among the others of its thread.
 const LONG_RECORDS_MIN: usize = 64;

@@ -15,9 +15,9 @@ use tokio::sync::Semaphore;
 
 use super::Node;
 use super::starting::Starting;
-use crate::connection::Window;
 use crate::process::threads::{ClientThreads, cores};
 use crate::pubsub::{Peer, Post};
+use crate::window::Window;
 
 /// CLIENT LIST of ten thousand clients has 4 MB at each machine, and is copied several times.
 const REPORTS_MAX: usize = 2;

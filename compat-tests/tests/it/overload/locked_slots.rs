@@ -27,20 +27,20 @@ fn store_texts(client: &mut Client) {
 
 /// Sends commands on a new connection, which is closed after their replies.
 fn send(port: u16, commands: &str) -> TcpStream {
-    let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    socket.write_all(format!("{commands}QUIT\r\n").as_bytes()).unwrap();
+    let mut socket = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+    socket.write_all(format!("{commands}QUIT\r\n").as_bytes()).expect("it is open");
     socket
 }
 
 /// Reads what has arrived, and returns whether that is all.
 fn has_ended(socket: &mut TcpStream, replies: &mut Vec<u8>) -> bool {
-    socket.set_nonblocking(true).unwrap();
+    socket.set_nonblocking(true).expect("it is open");
     socket.read_to_end(replies).is_ok()
 }
 
 fn finish(mut socket: TcpStream, mut replies: Vec<u8>) -> String {
     wait::until_true("the replies", LIMIT, || has_ended(&mut socket, &mut replies));
-    let text = String::from_utf8(replies).unwrap();
+    let text = String::from_utf8(replies).expect("they are text");
     assert!(!text.contains("\n-") && !text.starts_with('-'), "{text}");
     text
 }
