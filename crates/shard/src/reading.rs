@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use keyspace::{Call, Keyspace, Lack, QUICK_BYTES, Room};
-use memory::{Account, FREE_ROOM_BYTES, Held, Lane, Memory, NoRoom, SMALL_BYTES_MAX};
+use memory::{Account, FREE_ROOM_BYTES, Held, Lane, Memory, NoRoom};
 use metrics::{Meter, Metrics};
 use raft::Unreadable;
 
@@ -106,10 +106,10 @@ impl Reader {
         loop {
             let had_bytes = if is_first { 0 } else { room.bytes };
             if lack.bytes() > room.bytes {
-                match self.more_work_bytes(had_bytes, lack.bytes(), segment.request.room) {
-                    Some(bytes) => room.bytes = bytes,
-                    None => return (segment, ReadResult::NoRoom),
-                }
+                let next =
+                    self.memory.next_work_bytes(had_bytes, lack.bytes(), segment.request.room);
+                let Ok(bytes) = next.await else { return (segment, ReadResult::NoRoom) };
+                room.bytes = bytes;
             }
             room.is_quick &= std::mem::take(&mut is_first);
             let lane = match lack {
@@ -153,18 +153,6 @@ impl Reader {
                 Err(next) => (lack, segment.response.held) = (next, None),
             }
         }
-    }
-
-    /// The memory for the next attempt of a read that `had` too little. Only if the process cannot give it more now, it
-    /// waits for what that is about to free. `None`: there is no more.
-    fn more_work_bytes(&self, had: usize, wanted: usize, reply_room: usize) -> Option<usize> {
-        let now = self.memory.obtainable_bytes();
-        // The room for its reply may be reserved here. It is then neither released nor free.
-        let for_work = |all: usize| all.saturating_sub(reply_room.saturating_mul(2));
-        [now, now + self.memory.transient_bytes()]
-            .map(|all| wanted.min(for_work(all).max(SMALL_BYTES_MAX)))
-            .into_iter()
-            .find(|bytes| *bytes > had)
     }
 
     /// The thread first: those who wait for one hold no memory, which other lanes could use. The bytes may be a guess,

@@ -48,14 +48,14 @@ fn requests_and_replies_of_megabytes_are_served_without_spare_memory() {
     let large = LargeNode::start();
     let (node, mut client) = (&large.node, large.node.client());
     let (element, text) = ("x".repeat(10_000), &"x".repeat(2 * MB));
-    (0..450).for_each(|_| drop(client.call(&["RPUSH", "list", &element])));
+    (0..700).for_each(|_| drop(client.call(&["RPUSH", "list", &element])));
     large.leave_free(95);
     std::thread::scope(|scope| {
         for mut client in (0..12).map(|_| node.client()) {
             scope.spawn(move || {
                 assert_eq!(client.call(&["EXISTS", text]).integer(), 0);
                 let reply = client.call(&["LRANGE", "list", "0", "-1"]);
-                assert!(matches!(&reply, Value::Array(all) if all.len() == 450), "{reply:.100}");
+                assert!(matches!(&reply, Value::Array(all) if all.len() == 700), "{reply:.100}");
             });
         }
     });

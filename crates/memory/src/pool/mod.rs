@@ -15,15 +15,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 pub use self::held::Held;
 use self::rules::Class;
 pub use self::rules::SMALL_BYTES_MAX;
+use self::waiting::RECHECK_INTERVAL;
 use crate::{Account, Memory, Plan};
 
 /// A guess leaves this share of the free memory, which may shrink until it is reserved.
 const KEPT_FREE_ONE_IN: usize = 4;
+
+/// Work is repeated with less than it wants only if that exceeds its last attempt by this share.
+const NEXT_WORK_ONE_IN: usize = 16;
 
 /// A reservation that has waited for this long is starved.
 const PATIENCE: Duration = Duration::from_millis(if cfg!(test) { 200 } else { 1_000 });
@@ -220,9 +224,27 @@ impl Memory {
         self.obtainable_with_loan(&self.plan(), 0).max(SMALL_BYTES_MAX)
     }
 
-    /// What the process is expected to free within seconds, beside that.
-    pub fn transient_bytes(&self) -> usize {
-        self.transient(&self.plan())
+    /// The memory for the next attempt of work that `had` too little and has `wanted` more, beside the room for its
+    /// reply. It is refused only if the process stays too large for a while: what other work has just freed is still
+    /// resident. Cancel-safe.
+    pub async fn next_work_bytes(
+        &self,
+        had: usize,
+        wanted: usize,
+        reply_room: usize,
+    ) -> Result<usize, NoRoom> {
+        let (least, since) = (wanted.min(had + 1 + had / NEXT_WORK_ONE_IN), Instant::now());
+        loop {
+            let plan = self.plan();
+            // It counts on what the process is about to free only if it has to, since it then waits for that.
+            let sizes = [0, self.transient(&plan)]
+                .map(|freed| wanted.min(self.obtainable_for_work(&plan, freed, reply_room)));
+            match sizes.into_iter().find(|bytes| *bytes >= least) {
+                Some(bytes) => return Ok(bytes),
+                None if since.elapsed() >= PATIENCE => return Err(NoRoom),
+                None => sleep(RECHECK_INTERVAL).await,
+            }
+        }
     }
 
     /// The part of all reservations that no measurement has seen.
@@ -259,6 +281,15 @@ impl Memory {
     fn obtainable_with_loan(&self, plan: &Plan, own_bytes: usize) -> usize {
         let lendable = plan.lendable_bytes() + self.all_held_bytes().saturating_sub(own_bytes);
         self.obtainable(plan, own_bytes).max(lendable.min(plan.margin.loan_bytes_max()))
+    }
+
+    /// The same for work, once so many more bytes are freed. The room for its reply may be reserved in this process,
+    /// and is then neither released nor free. A loan does not depend on what is reserved.
+    fn obtainable_for_work(&self, plan: &Plan, freed: usize, reply_room: usize) -> usize {
+        let released = self.all_held_bytes() + freed;
+        let spare = (plan.spare_bytes + released).saturating_sub(reply_room.saturating_mul(2));
+        let loan = (plan.lendable_bytes() + released).saturating_sub(reply_room);
+        spare.max(loan.min(plan.margin.loan_bytes_max())).max(SMALL_BYTES_MAX)
     }
 
     fn pool(&self, account: Account) -> &Pool {

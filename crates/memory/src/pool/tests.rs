@@ -197,6 +197,29 @@ async fn loans_leave_half_of_the_margin_and_do_not_add_to_unread_replies() {
 }
 
 #[tokio::test]
+async fn work_gets_a_whole_loan_beside_the_room_for_its_reply() {
+    let memory = memory();
+    let _data = fill(&memory);
+    memory.set_limit(960 * MB);
+    let _room = at_once(&memory, 10);
+    let next = memory.next_work_bytes(4 * MB, 9 * MB, 10 * MB);
+    assert_eq!(next.now_or_never(), Some(Ok(9 * MB)));
+    assert!(memory.reserve(Account::Work, 9 * MB).now_or_never().is_some_and(|it| it.is_ok()));
+}
+
+#[tokio::test]
+async fn work_is_not_refused_for_a_moment_without_memory() {
+    let memory = memory();
+    let _data = fill(&memory);
+    memory.set_limit(930 * MB);
+    assert_eq!(memory.next_work_bytes(4 * MB, 9 * MB, 0).await, Err(NoRoom));
+    let mut next = pin!(memory.next_work_bytes(4 * MB, 9 * MB, 0));
+    assert!(poll!(&mut next).is_pending());
+    memory.set_limit(960 * MB);
+    assert_eq!(next.await, Ok(9 * MB));
+}
+
+#[tokio::test]
 async fn an_upload_that_is_too_long_for_a_loan_does_not_wait_for_one() {
     let memory = memory();
     let _data = fill(&memory);
