@@ -50,7 +50,7 @@ const fn holding(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 45] = [
+pub const CASES: [Case; 46] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -139,6 +139,11 @@ pub const CASES: [Case; 45] = [
         "reading-crowd",
         "9,000 slow readers pipeline 200 GETs of 30 KB",
         reading_crowd,
+    )),
+    exclusive(case(
+        "spread-crowd",
+        "1,200 slow readers pipeline 200 GETs of 100 KB in all shards",
+        spread_crowd,
     )),
     exclusive(case("writing-crowd", "6,000 clients SET 100 KB at once", writing_crowd)),
     exclusive(case("key-crowd", "9,000 clients MGET 450 keys at once", |load| {
@@ -549,6 +554,17 @@ fn reading_crowd(load: &Load) {
     let crowd = crowd(load, 9000, &[&["GET", "page"][..]; 200]);
     load.dawdle();
     crowd.into_iter().for_each(|socket| expect_start(socket, b"+OK\r\n$30000\r\n"));
+}
+
+fn spread_crowd(load: &Load) {
+    let keys: Vec<String> = (0..200).map(|n| format!("page:{n}")).collect();
+    let size = add_values(load, keys.iter().map(|key| format!("SET {key}")));
+    let gets: Vec<[&str; 2]> = keys.iter().map(|key| ["GET", key]).collect();
+    let crowd = crowd(load, 1200, &gets.iter().map(|get| &get[..]).collect::<Vec<_>>());
+    load.dawdle();
+    let start = format!("+OK\r\n${size}\r\n");
+    crowd.into_iter().for_each(|socket| expect_start(socket, start.as_bytes()));
+    load.ports.connect(0).call(&words(&format!("DEL {}", keys.join(" "))));
 }
 
 fn writing_crowd(load: &Load) {

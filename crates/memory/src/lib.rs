@@ -11,6 +11,7 @@
 //! | when freed memory is returned to the system early | `release` |
 //! | reservations, and who waits for them | `pool` |
 //! | what needs no reservation | `crowd` |
+//! | limits that are seldom reached, and so are not reserved | `quota` |
 //! | equal parts of long replies, which are stored once | `chunks` |
 //! | threads for work that takes long | `lanes` |
 //!
@@ -25,6 +26,7 @@ mod lanes;
 mod margin;
 mod plan;
 mod pool;
+mod quota;
 mod release;
 mod system;
 
@@ -40,6 +42,7 @@ pub use self::crowd::{FREE_ROOM_BYTES, UNCOUNTED_BYTES_MAX};
 pub use self::lanes::{Lane, Turn};
 pub use self::plan::{Backlog, Demand, Plan, advised_bytes};
 pub use self::pool::{Held, NoRoom, SMALL_BYTES_MAX};
+pub use self::quota::Quota;
 pub use self::release::Release;
 pub use self::system::Usage;
 
@@ -115,6 +118,8 @@ pub struct Memory {
     loading: AtomicUsize,
     /// How many guards are [buffers](Held::into_buffer).
     buffers: AtomicUsize,
+    /// The sum of all [`Quota`]s.
+    quota_bytes: AtomicUsize,
     clients: Pool,
     work: Pool,
     lines: [Line; Account::ALL.len()],
@@ -170,6 +175,7 @@ impl Memory {
             table_bytes_max: AtomicUsize::new(usize::MAX),
             loading: AtomicUsize::new(0),
             buffers: AtomicUsize::new(0),
+            quota_bytes: AtomicUsize::new(0),
             clients: Pool::new(plan.clients_bytes, plan.margin.for_client_account()),
             work: Pool::new(plan.work_bytes, plan.margin.for_work()),
             lines: Default::default(),

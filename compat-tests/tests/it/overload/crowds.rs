@@ -129,3 +129,23 @@ fn long_pipelines_across_shards_do_not_fail_one_by_one() {
     let aborted = info(&mut observer, "cross_shard_batches_aborted");
     assert!(aborted < CLIENTS, "{aborted} batches were aborted");
 }
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn replies_across_shards_stay_within_the_memory() {
+    const SHARDS: usize = 12;
+    let limit = format!("memory-limit={MEMORY_MB}mb");
+    let cluster = Cluster::start(SHARDS, 1, &["single-redis=yes", "fsync=no", &limit]);
+    let (mut writer, keys) = (cluster.client(0), (0..180).map(|n| n.to_string()));
+    let value = |key: &str| key.repeat(100_000 / key.len());
+    keys.clone().for_each(|key| drop(writer.call(&["SET", &key, &value(&key)])));
+    let pipeline: Vec<u8> = keys.clone().flat_map(|key| encoded(&["GET", &key])).collect();
+    burst((0..12).map(|_| cluster.client(0)).collect(), b"", |client| {
+        for _ in 0..3 {
+            client.send(&pipeline).expect("it is open");
+            keys.clone().for_each(|key| assert!(client.reply().unwrap().text() == value(&key)));
+        }
+    });
+    let peak_mb = cluster.nodes[0].process.as_ref().expect("it runs").peak_bytes() as usize / MB;
+    assert!(peak_mb < MEMORY_MB, "it has taken {peak_mb} MB");
+}

@@ -17,6 +17,7 @@ use super::attempt::Attempt;
 use super::ending::Ending;
 use super::members::{Members, Place, Progress};
 use super::queue::Running;
+use super::room::ReplyLimits;
 use super::scripts::Stop;
 use super::trouble::Trouble;
 use crate::batches::{Member, Seat, Verdict, shares_key};
@@ -29,9 +30,11 @@ pub(super) async fn run(
     router: &Arc<Router>,
     (home, is_large): (u32, bool),
     seats: Vec<Seat>,
-    running: Running,
+    mut running: Running,
 ) {
-    let mut members = Members::new(router, home, seats);
+    let reply_limits;
+    (reply_limits, running.quota) = ReplyLimits::of(router, &seats);
+    let mut members = Members::new(router, home, seats, reply_limits);
     let (pulse, batch) = (members.attempt.pulse.clone(), (&**router, members.attempt.id));
     let apart = is_large.then(|| pulse.clone().apart(router.clone(), batch.1));
     let ran = pulse.during(batch, members.run()).await;

@@ -55,14 +55,19 @@ pub(super) struct Members<'r> {
 }
 
 impl<'r> Members<'r> {
-    pub(super) fn new(router: &'r Router, home: u32, mut seats: Vec<Seat>) -> Members<'r> {
+    pub(super) fn new(
+        router: &'r Router,
+        home: u32,
+        mut seats: Vec<Seat>,
+        reply_limits: ReplyLimits,
+    ) -> Members<'r> {
         // Any order is right. Nothing may change a watched key before its EXEC, and a planned write ends the
         // predictions for its shard.
         seats.sort_by_key(|Seat { member, .. }| {
             (member.watches.is_empty(), member.planned.is_some())
         });
         let mut attempt = Attempt::new(router, home, seats[0].member.writes);
-        attempt.reply_limits = ReplyLimits::of(router, &seats);
+        attempt.reply_limits = reply_limits;
         let predicts = seats.iter().any(|seat| seat.member.planned.is_none())
             && !seats[0].member.is_unpredictable
             && router.shard.group().level() >= level::INCARNATIONS;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use base::long_work::each_poll;
 use keyspace::across::KeyId;
+use memory::Quota;
 use raft::Symptom;
 use shard::Linger;
 use tokio::time::{Instant, sleep_until};
@@ -29,6 +30,8 @@ pub(super) struct Running {
     members: usize,
     /// The keys that this process leaves to the others afterwards.
     backoff_keys: Vec<KeyId>,
+    /// The memory for the shards' replies.
+    pub(super) quota: Option<Quota>,
 }
 
 impl Drop for Running {
@@ -91,6 +94,7 @@ fn start_batches(
             number: state.last_number,
             members: seats.len(),
             backoff_keys: backoff_keys(router, symptom, &seats),
+            quota: None,
         };
         let (router, is_large) = (router.clone(), seats.iter().any(|seat| seat.member.is_large()));
         base::spawn(async move {

@@ -3,11 +3,11 @@
 //! Each step limits its replies. A member that exceeds the usual limit runs again alone, after it has reserved more.
 //! A huge request is copied more often than its connection has reserved, so a node runs one at a time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::level;
-use memory::{Held, SMALL_BYTES_MAX};
+use memory::{Held, Quota, SMALL_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 use shard::{Hangups, ReplySink};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
@@ -16,8 +16,7 @@ use crate::batches::{Member, SHARED_REPLIES_BYTES_MAX, Seat};
 use crate::execute::room::{Denial, GROWTH, reserve, with_growth};
 use crate::router::Router;
 
-/// The usual limit for a member that is alone. Like that for several, it is not reserved: a node has only a few batches
-/// at a time.
+/// The usual limit for a member that is alone, while memory is ample.
 const OWN_BYTES_MAX: usize = SMALL_BYTES_MAX / 2;
 
 /// A coordinator holds replies as they have arrived, decoded, and in the chunks for their client.
@@ -44,26 +43,27 @@ pub(super) struct ReplyLimits {
 }
 
 impl ReplyLimits {
-    pub(super) fn of(router: &Router, seats: &[Seat]) -> ReplyLimits {
-        let first = &seats[0].member;
+    /// Also returns the memory for the usual limit. Batches add up while a shard is slow, and each then gets less.
+    pub(super) fn of(router: &Router, seats: &[Seat]) -> (ReplyLimits, Option<Quota>) {
+        let (first, memory) = (&seats[0].member, router.shard.memory());
         let is_single = seats.len() == 1 && !first.may_divide();
+        let by_shard = if is_single { first.room.clone() } else { BTreeMap::new() };
         // An older leader does not say how much more it needs. Popped elements cannot wait for memory.
-        let usual = match seats.len() {
-            _ if is_single
-                && (first.awaits_outcome || router.shard.group().level() < level::HEALTH) =>
-            {
-                0
-            }
-            count if router.shard.memory().is_tight() => {
-                (count * router.shard.memory().free_room_bytes()).min(SHARED_REPLIES_BYTES_MAX)
-            }
+        if is_single && (first.awaits_outcome || router.shard.group().level() < level::HEALTH) {
+            return (ReplyLimits { usual: 0, by_shard }, None);
+        }
+        let for_each = |bytes: usize| (seats.len() * bytes).min(SHARED_REPLIES_BYTES_MAX);
+        let free_bytes = for_each(memory.free_room_bytes());
+        let bytes_max = match seats.len() {
+            _ if memory.is_tight() => free_bytes,
             1 => OWN_BYTES_MAX,
             _ => SHARED_REPLIES_BYTES_MAX,
         };
-        ReplyLimits {
-            usual,
-            by_shard: if is_single { first.room.clone() } else { BTreeMap::new() },
-        }
+        let shards = BTreeSet::from_iter(seats.iter().flat_map(|seat| &seat.shards));
+        let copies = COPIES * shards.len();
+        let quota = memory.quota(copies * free_bytes, copies * bytes_max);
+        let usual = (quota.bytes() / copies).max(for_each(UNCOUNTED_BYTES_MAX));
+        (ReplyLimits { usual, by_shard }, Some(quota))
     }
 
     pub(super) fn at(&self, shard: u32) -> usize {
