@@ -60,7 +60,7 @@ mod value;
 mod vector;
 mod wire;
 
-pub use self::answer::{Source, answer};
+pub use self::answer::{Source, answer, describe};
 pub use self::arguments::Args;
 pub use self::budget::Budget;
 pub use self::change::{Change, Plan};

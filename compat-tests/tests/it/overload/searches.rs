@@ -177,3 +177,32 @@ fn searches_end_when_their_clients_have_left() {
         "{all:.1} s for all, and {one:.2} s for one"
     );
 }
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn the_progress_of_an_index_is_that_of_all_its_shards() {
+    const KEYS: i64 = 30_000;
+    let cluster = Cluster::start(3, 1, &["single-redis=yes", "fsync=no"]);
+    let mut client = cluster.client(0);
+    for first in (0..KEYS).step_by(100) {
+        let text = |key| String::from_iter((0..20).map(|word| format!("w{key}x{word} ")));
+        let store = |key: i64| ["HSET".into(), key.to_string(), "t".into(), text(key)];
+        let mut pipeline = Vec::new();
+        (first..first + 100).for_each(|key| resp::request(&store(key), &mut pipeline));
+        client.send(&pipeline).expect("it is open");
+        (0..100).for_each(|_| assert_eq!(client.reply().unwrap().integer(), 1));
+    }
+    client.call(&["FT.CREATE", "i", "SCHEMA", "t", "TEXT"]);
+    let mut samples = 0;
+    wait::until_true("the index to be built", Duration::from_secs(120), || {
+        let info = client.call(&["FT.INFO", "i"]);
+        let field =
+            |name| info.items().chunks(2).find(|it| it[0].text() == name).unwrap()[1].clone();
+        let shown: f64 = field("percent_indexed").text().parse().unwrap();
+        let indexed = field("num_docs").integer() as f64 / KEYS as f64;
+        assert!((shown - indexed).abs() < 0.2, "it shows {shown} with {indexed} of the keys");
+        samples += usize::from(shown < 1.0);
+        shown == 1.0
+    });
+    assert!(samples > 0);
+}

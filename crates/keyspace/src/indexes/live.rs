@@ -305,6 +305,12 @@ impl LiveIndex {
         self.statistics.lock().unscanned_slots > 0
     }
 
+    /// Its size after the last step, if that has left slots to scan. The next step may take a second.
+    pub(super) fn progress(&self) -> Option<Statistics> {
+        let is_begun = |it: &Statistics| it.documents > 0 || it.unscanned_slots < SLOTS.into();
+        Some(self.statistics()).filter(|it| it.unscanned_slots > 0 && is_begun(it))
+    }
+
     /// Whether whole slots were replaced since its last step.
     pub(super) fn has_replaced_slots(&self) -> bool {
         self.notes.lock().replaced.is_some()
@@ -580,6 +586,19 @@ mod tests {
         assert!(had_bytes < ROOM_BYTES + QUICK_WEIGHT * BYTES_PER_WEIGHT_MAX, "{had_bytes}");
         run(&keyspace, START_MS, "del d:0");
         assert!(!index.catch_up(&keyspace) && index.statistics().is_too_large());
+    }
+
+    #[test]
+    fn an_index_that_is_being_built_is_described_during_a_step() {
+        let (keyspace, index) = with_little_room();
+        keyspace.set_index_limit(IndexLimit::default());
+        index.current(&keyspace, false);
+        let _step = index.built.lock();
+        let request = &search::Request::parse(&[b"ft.info", b"i"]).unwrap();
+        let (now_ms, protocol) = (START_MS, resp::Protocol::Resp2);
+        let info = crate::QuickSearch { db: 0, request, now_ms, protocol, may_read: &|_| true };
+        let reply = keyspace.search_quickly(&info);
+        assert!(!matches!(reply, None | Some(resp::Reply::Error(_))), "{reply:?}");
     }
 
     #[test]

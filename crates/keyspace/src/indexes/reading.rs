@@ -68,6 +68,11 @@ impl Reading<'_> {
             catalog.definitions().find(db, name).ok_or_else(|| self.request.no_such_index())?;
         let live =
             keyspace.indexes.find(definition, keyspace.stored_at(db)).ok_or(Error::Interrupted)?;
+        if let Some(statistics) =
+            self.request.accepts_unfinished().then(|| live.progress()).flatten()
+        {
+            return Ok(search::describe(name, definition, statistics));
+        }
         // Read first: the index then shows at least the entry that had this time.
         let log_ms = keyspace.last_now_ms();
         let pinned = live.current(keyspace, self.may_wait).ok_or(Error::TooLong)?;

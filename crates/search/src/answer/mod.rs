@@ -60,10 +60,15 @@ pub fn answer(
                 (source.views.iter().map(View::len).sum(), source.unscanned_slots);
             let statistics =
                 Statistics { documents, unscanned_slots, ..source.views[0].index.statistics() };
-            Body::Info((source.name.into(), definition.arguments.clone()), statistics)
+            return Ok(describe(source.name, definition, statistics));
         }
     };
     Ok(Part::of_index(definition, body))
+}
+
+/// A shard's part of FT.INFO, for the index with this own name.
+pub fn describe(name: &[u8], definition: &Definition, statistics: Statistics) -> Part {
+    Part::of_index(definition, Body::Info((name.into(), definition.arguments.clone()), statistics))
 }
 
 #[derive(Clone, Copy)]

@@ -56,7 +56,7 @@ pub(super) fn settings(bodies: &[Body], wanted: &[u8]) -> Reply<'static> {
 }
 
 pub(super) fn index(bodies: Vec<Body>, protocol: Protocol) -> Result<Reply<'static>> {
-    let (mut all, mut described) = (Statistics::default(), None);
+    let (mut all, mut described, shards) = (Statistics::default(), None, bodies.len() as u64);
     for body in bodies {
         let Body::Info(definition, one) = body else { return Err(Error::malformed()) };
         described = Some(definition);
@@ -73,6 +73,8 @@ pub(super) fn index(bodies: Vec<Body>, protocol: Protocol) -> Result<Reply<'stat
         };
     }
     let (own_name, arguments) = described.ok_or_else(Error::malformed)?;
+    // Each shard scans all slots, also those of the others.
+    all.unscanned_slots = all.unscanned_slots.div_ceil(shards);
     let definition = Definition::parse(&arguments.iter().map(|it| &it[..]).collect::<Vec<_>>())?;
     let mut pairs: Pairs = vec![
         ("index_name", name(&own_name)),
