@@ -38,7 +38,7 @@ use ::proto::forward::forward_client::ForwardClient;
 use ::proto::forward::{self as proto, ExecuteRequest, ExecuteResponse};
 use shard::{
     Blocking, Ending, MESSAGE_BYTES_MAX, Outcome, Receipt, Segment, SegmentReceiver, Ticket,
-    UnknownCause, Watch, outcome_of,
+    UnknownCause, Watch, WriteWindow, outcome_of,
 };
 
 /// Requests in flight on one stream. Further ones are refused as not executed, and retried.
@@ -62,6 +62,10 @@ const NO_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a former leader may take to report the outcome of its writes. A healthy one does so at
 /// once. This allows for a busy machine.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The same for a large write, while the former leader sends keepalives. It may have handed over because it is slow,
+/// and no log tells the outcome of such a write.
+const SLOW_FORMER_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Longest wait for a connection to the other node: a third of a command's default timeout, since
 /// another node may lead by then.
@@ -699,11 +703,13 @@ impl InFlight {
     fn expired(&mut self, context: &Context, now: Instant) -> Vec<(u64, UnknownCause)> {
         let is_unresponsive = self.is_unresponsive();
         let InFlight { link_requests, led_elsewhere, sends_keepalives, .. } = self;
+        let is_alive = *sends_keepalives && !is_unresponsive;
         let mut is_at_former_leader = |shard: u32, segment: &Segment| {
             context.is_led_elsewhere(shard) && {
                 let since = *led_elsewhere.entry(shard).or_insert(now);
-                !needs_answer(segment)
-                    || now - since >= context.peers.timeout(context.to, FORMER_LEADER_TIMEOUT)
+                let is_slow = is_alive && WriteWindow::concerns(&segment.request);
+                let most = if is_slow { SLOW_FORMER_LEADER_TIMEOUT } else { FORMER_LEADER_TIMEOUT };
+                !needs_answer(segment) || now - since >= context.peers.timeout(context.to, most)
             }
         };
         let expired = link_requests.iter().filter_map(|(id, link_request)| {

@@ -1,5 +1,7 @@
 //! Large writes and the advice on memory, on three machines.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use compat_tests::client::Client;
 use compat_tests::gray::Testbed;
 use compat_tests::machines::{LIMIT, Machines, PASSWORD, log_in};
@@ -45,6 +47,29 @@ fn large_values_reach_the_log_in_parts_and_survive_checkpoints_between_those() {
             assert!(stored.text() == value(number), "value {number} differs at machine {host}");
         }
     }
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn large_writes_are_answered_when_a_slow_leader_hands_over() {
+    let mut testbed = Testbed::new(Machines::create(HOSTS, HOSTS), HOSTS);
+    testbed.form_with(1, "--single-redis");
+    let (leader, is_over) = (testbed.leader_of(0), &AtomicBool::new(false));
+    let (value, follower) = (&"x".repeat(VALUE_BYTES), |n: usize| (leader + 1 + n % 2) % HOSTS);
+    let _limit = cgroup::Limit::cpu(testbed.machines.started(leader).id(), 10);
+    std::thread::scope(|scope| {
+        for mut client in (0..4).map(|n| testbed.machines.client(follower(n))) {
+            scope.spawn(move || {
+                while !is_over.load(Ordering::Relaxed) {
+                    assert_eq!(client.call(&["SET", "k", value]).text(), "OK");
+                }
+            });
+        }
+        let has_left = || (testbed.leader_of(0) != leader).then_some(());
+        wait::within(LIMIT, has_left);
+        is_over.store(true, Ordering::Relaxed);
+    });
+    assert_ne!(testbed.leader_of(0), leader);
 }
 
 #[test]
