@@ -41,7 +41,7 @@ pub use self::chunks::CHUNK_BYTES;
 pub use self::crowd::{FREE_ROOM_BYTES, UNCOUNTED_BYTES_MAX};
 pub use self::lanes::{Lane, Turn};
 pub use self::plan::{Backlog, Demand, Plan, advised_bytes};
-pub use self::pool::{Held, NoRoom, SMALL_BYTES_MAX};
+pub use self::pool::{GIVE_WAY_AFTER, Held, NoRoom, SMALL_BYTES_MAX};
 pub use self::quota::Quota;
 pub use self::release::Release;
 pub use self::system::Usage;

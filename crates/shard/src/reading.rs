@@ -165,7 +165,11 @@ impl Reader {
     ) -> (memory::Turn, Result<Held, NoRoom>) {
         let turn = self.memory.turn(lane).await;
         let bytes = guessed_after.map_or(bytes, |had| self.memory.affordable_bytes(had, bytes));
-        (turn, self.memory.reserve(Account::Work, bytes).await)
+        let held = match lane {
+            Lane::Search => self.memory.reserve_or_give_way(bytes).await,
+            _ => self.memory.reserve(Account::Work, bytes).await,
+        };
+        (turn, held)
     }
 
     /// Runs a segment's reads on this thread. Fails without any reply if they need more of this node.

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 pub use self::held::Held;
 use self::rules::Class;
@@ -34,6 +34,10 @@ const PATIENCE: Duration = Duration::from_millis(if cfg!(test) { 200 } else { 1_
 
 /// A request of another node that was refused is sent again within this time.
 const CLAIM_MAX: Duration = PATIENCE.saturating_mul(3);
+
+/// A request that gives way waits so long for its leader's memory. Whoever holds that may be waiting for the sender's,
+/// and has to outlast it.
+pub const GIVE_WAY_AFTER: Duration = Duration::from_millis(if cfg!(test) { 400 } else { 10_000 });
 
 /// The process does not have the memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,6 +214,19 @@ impl Memory {
     ) -> Result<Held, NoRoom> {
         let mut held = Held::none(self, account);
         held.grow(bytes).await.map(|()| held)
+    }
+
+    /// The same for work whose sender can release its own memory and begin again. It is refused sooner unless it waits
+    /// for other work: the requests that have the memory may need what that sender holds.
+    pub async fn reserve_or_give_way(self: &Arc<Memory>, bytes: usize) -> Result<Held, NoRoom> {
+        let mut reserving = std::pin::pin!(self.reserve(Account::Work, bytes));
+        loop {
+            match timeout(GIVE_WAY_AFTER, &mut reserving).await {
+                Ok(reserved) => return reserved,
+                Err(_) if self.held_bytes(Account::Work) <= SMALL_BYTES_MAX => return Err(NoRoom),
+                Err(_) => {}
+            }
+        }
     }
 
     /// What to reserve for work that `had` too little, and guesses that it needs so much. It takes what is free

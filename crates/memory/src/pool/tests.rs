@@ -288,6 +288,17 @@ async fn work_does_not_wait_long_for_what_another_waiter_has() {
 }
 
 #[tokio::test]
+async fn a_search_gives_way_to_requests_but_waits_for_other_work() {
+    let memory = memory();
+    let search = || timeout(SILENCE_MAX / 2, memory.reserve_or_give_way(300 * MB));
+    let requests = memory.reserve(Account::Requests, 800 * MB).await.unwrap();
+    assert_eq!(search().await.map(|it| it.err()), Ok(Some(NoRoom)));
+    drop(requests);
+    let _work = memory.reserve(Account::Work, 300 * MB).await.unwrap();
+    assert!(search().await.is_err());
+}
+
+#[tokio::test]
 async fn a_process_that_is_larger_than_its_data_gets_time_to_shrink() {
     let root = tempfile::tempdir().unwrap();
     let folder = root.path().join("proc/self");

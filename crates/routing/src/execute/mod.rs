@@ -18,6 +18,7 @@ mod witnesses;
 use std::time::Duration;
 
 use keyspace::slot::slot_of;
+use memory::GIVE_WAY_AFTER;
 use resp::Reply;
 use shard::{Admission, Ending, Outcome, ReplySink, Response, Segment, Watch, WatchVerdict};
 use tokio::time::Instant;
@@ -39,10 +40,6 @@ const LEADER_SEARCH_MAX: Duration = Duration::from_millis(600);
 /// A slot takes milliseconds to move, and longer only if one of the two shards has no leader. Up to
 /// this limit, waiting for the move does not count against the deadline.
 pub(crate) const MOVING_MAX: Duration = Duration::from_secs(4);
-
-/// A request that gives way waits so long for its leader's memory. Whoever holds that may be waiting for the sender's,
-/// and has to outlast it.
-pub(crate) const GIVE_WAY_AFTER: Duration = Duration::from_secs(10);
 
 /// Renewals of one EXEC's watch. Each follows another change of leader or another broken stream.
 const RENEWALS_MAX: usize = 8;

@@ -13,7 +13,7 @@ use futures::future::join_all;
 use keyspace::command::Flags;
 use keyspace::slot::SLOTS;
 use keyspace::{Args, Command, encode_ranges};
-use memory::{Lane, NoRoom, SMALL_BYTES_MAX};
+use memory::{GIVE_WAY_AFTER, Lane, NoRoom, SMALL_BYTES_MAX};
 use resp::{Protocol, Reply, Value};
 use search::{Budget, CursorRequest, Error, Joined, Moment, Part, Request, Round, Wait};
 use shard::{Flaw, RunAs, ScriptUser, Segment, copying};
@@ -21,7 +21,6 @@ use tokio::time::{Instant, sleep};
 
 use super::room::QUICK_BYTES_MAX;
 use super::{Gathered, PartRequest, ShardClient, encode_slots_argument, reply};
-use crate::execute::GIVE_WAY_AFTER;
 use crate::router::Router;
 
 /// Rounds that may be repeated because slots or definitions have changed, and the delay before each.
