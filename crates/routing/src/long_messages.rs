@@ -20,6 +20,9 @@ use tokio::task::yield_now;
 /// After so many short messages, a part of a long one is next.
 const PASSING_MAX: usize = 256;
 
+/// Longer responses let others pass, since thousands of them may be queued.
+const SHORT_RESPONSE_BYTES_MAX: usize = FREE_ROOM_BYTES / 2;
+
 /// A leader holds a request as it has arrived, decoded, and in the log's buffer.
 const COPIES: usize = 3;
 
@@ -144,7 +147,7 @@ pub(crate) fn response(
     (replies, held): (Replies, Option<Held>),
     takes_parts: bool,
 ) -> Sent<ExecuteResponse> {
-    if replies.len() + response.answer.len() <= FREE_ROOM_BYTES || !takes_parts {
+    if replies.len() + response.answer.len() <= SHORT_RESPONSE_BYTES_MAX || !takes_parts {
         response.replies = replies.into_joined().freeze();
         return Sent::Short(response);
     }

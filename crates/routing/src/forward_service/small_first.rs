@@ -12,14 +12,17 @@ use futures::{Stream, StreamExt};
 use memory::FREE_ROOM_BYTES;
 use prost::Message;
 
+use crate::links::REQUESTS_MAX;
+
 /// Read commands of so many bytes are a large read, and so is any whose sender has reserved room for its replies.
 const LARGE_BYTES_MIN: usize = 1 << 10;
 
 /// After so many other requests, a large read is next.
 const PASSING_MAX: usize = 64;
 
-/// While large reads of so many bytes wait here, further requests stay in the stream.
-const WAITING_BYTES_MAX: usize = 1 << 20;
+/// While large reads of so many bytes wait here, further requests stay in the stream. All that a stream has in
+/// flight fit, unless they have many commands.
+const WAITING_BYTES_MAX: usize = REQUESTS_MAX * LARGE_BYTES_MIN;
 
 /// The requests of a stream in the order in which they are executed.
 pub(super) struct SmallFirst<S> {
