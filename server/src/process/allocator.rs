@@ -146,6 +146,14 @@ mod tests {
 
         const THREADS: usize = 32;
         const PAGE_BYTES: usize = 4096;
+        const IS_ALONE: &str = "RINGFORT_TEST_IS_ALONE";
+        // It gets a process of its own, since other tests would use the freed pages again.
+        if std::env::var_os(IS_ALONE).is_none() {
+            let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
+            let run = alone.arg("an_idle_thread_keeps").env(IS_ALONE, "1").output().unwrap();
+            let output = String::from_utf8_lossy(&run.stdout);
+            return assert!(run.status.success() && output.contains(" 1 passed"), "{output}");
+        }
         let layout = Layout::new::<[u8; memory::CHUNK_BYTES]>();
         let pages = std::fs::File::open("/proc/self/pagemap").unwrap();
         let is_resident = |address: &&usize| {
