@@ -64,8 +64,11 @@ const NO_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The same for a large write, while the former leader sends keepalives. It may have handed over because it is slow,
-/// and no log tells the outcome of such a write.
+/// and may be the only one to have the outcome.
 const SLOW_FORMER_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A write with so much room for its replies counts as large too. Replicas that lack memory do not keep those.
+const LONG_REPLIES_BYTES_MIN: usize = 1 << 20;
 
 /// Longest wait for a connection to the other node: a third of a command's default timeout, since
 /// another node may lead by then.
@@ -529,6 +532,12 @@ fn needs_answer(segment: &Segment) -> bool {
         && (segment.request.receipt.is_none() || segment.request.scripts().is_some())
 }
 
+/// Whether a write or its replies are large. One that blocks may have to go on at the new leader instead.
+fn is_large_write(Segment { request, .. }: &Segment) -> bool {
+    let has_long_replies = request.room >= LONG_REPLIES_BYTES_MIN && request.blocking().is_none();
+    WriteWindow::concerns(request) || (has_long_replies && !request.is_repeatable())
+}
+
 fn end_wait(id: u64, ending: Ending) -> ExecuteRequest {
     let ending = match ending {
         Ending::Gone => proto::Ending::Gone,
@@ -707,9 +716,10 @@ impl InFlight {
         let mut is_at_former_leader = |shard: u32, segment: &Segment| {
             context.is_led_elsewhere(shard) && {
                 let since = *led_elsewhere.entry(shard).or_insert(now);
-                let is_slow = is_alive && WriteWindow::concerns(&segment.request);
+                let is_slow = is_alive && is_large_write(segment);
                 let most = if is_slow { SLOW_FORMER_LEADER_TIMEOUT } else { FORMER_LEADER_TIMEOUT };
-                !needs_answer(segment) || now - since >= context.peers.timeout(context.to, most)
+                !(is_slow || needs_answer(segment))
+                    || now - since >= context.peers.timeout(context.to, most)
             }
         };
         let expired = link_requests.iter().filter_map(|(id, link_request)| {
