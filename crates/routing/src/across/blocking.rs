@@ -17,6 +17,7 @@ use shard::{Blocking, Ending, Outcome, ReplySink, Response, Segment};
 use tokio::time::{Instant, sleep_until};
 
 use super::trouble::Trouble;
+use super::waits::Waits;
 use crate::batches::{Member, Turn, Woken};
 use crate::execute::Refused;
 use crate::router::Router;
@@ -35,7 +36,8 @@ struct Pop<'a, S> {
     args: Vec<Vec<u8>>,
     /// Its place in the lines, which it keeps if another client takes its element.
     since_ms: u64,
-    troubled_since: Option<Instant>,
+    /// From when it first met a shard that it cannot use.
+    troubled: Option<Waits>,
 }
 
 /// How an attempt has ended.
@@ -63,17 +65,9 @@ impl Router {
         let blocking = segment.request.blocking().expect("the caller checked that");
         let (db, args) = segment.request.blocking_command().expect("it is a blocking command");
         let args = { args }.into_iter().map(<[u8]>::to_vec).collect();
-        let (since_ms, troubled_since) = (base::unix_ms(), None);
-        let mut pop = Pop {
-            router: self,
-            sink,
-            segment: &segment,
-            blocking,
-            db,
-            args,
-            since_ms,
-            troubled_since,
-        };
+        let (since_ms, troubled) = (base::unix_ms(), None);
+        let mut pop =
+            Pop { router: self, sink, segment: &segment, blocking, db, args, since_ms, troubled };
         match pop.run().await {
             Ok(response) => {
                 segment.response = response;
@@ -133,11 +127,11 @@ impl<S: ReplySink> Pop<'_, S> {
             attempt.request.write(self.db, &words, false);
             let mut member = Member::new(attempt, &[]);
             member.awaits_outcome = self.blocking.writes() && router.mode().is_single_redis();
-            let begun = Instant::now();
+            let mut waits = Waits::begin();
             let (member, trouble) =
-                match router.attempt_across(self.sink, member, begun, &mut None).await {
+                match router.attempt_across(self.sink, member, &mut waits, &mut None).await {
                     Ok(ended) => {
-                        let response = router.counted(ended, &[], begun);
+                        let response = router.counted(ended, &[], waits.begun);
                         let response =
                             response.unwrap_or_else(|refused| refused.answer(router)).response;
                         let is_null = response.out.len() <= b"*-1\r\n".len()
@@ -207,7 +201,7 @@ impl<S: ReplySink> Pop<'_, S> {
     }
 
     async fn wait_for_data(&mut self) -> Waited {
-        self.troubled_since = None;
+        self.troubled = None;
         self.blocking.ticket.end_if_forbidden();
         let mut args = std::mem::take(&mut self.args);
         let waited = self.stand_in_lines(&mut args, self.blocking.deadline).await;
@@ -221,15 +215,17 @@ impl<S: ReplySink> Pop<'_, S> {
         (member, trouble): (Member, Trouble),
         mut first_keys: Vec<Vec<u8>>,
     ) -> Waited {
-        let (router, since) = (self.router, *self.troubled_since.get_or_insert_with(Instant::now));
+        let (router, mut waits) = (self.router, self.troubled.take().unwrap_or_else(Waits::begin));
         let overdue_at = self.blocking.overdue_at().filter(|_| router.mode().is_single_redis());
-        tokio::select! {
+        let waited = tokio::select! {
             biased;
             waited = self.stand_in_lines(&mut first_keys, overdue_at) => waited,
-            usable = router.until_usable(self.sink, member, trouble, since) => {
+            usable = router.until_usable(self.sink, member, trouble, &mut waits) => {
                 usable.map_or_else(Waited::Refused, |_| Waited::Woken(None))
             }
-        }
+        };
+        self.troubled = Some(waits);
+        waited
     }
 
     /// Waits in the line of each key of a command, which may be empty.

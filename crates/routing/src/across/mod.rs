@@ -3,7 +3,7 @@
 //!
 //! | what | where |
 //! |---|---|
-//! | takes a transaction through its attempts | this file; `trouble` waits for a shard |
+//! | takes a transaction through its attempts | this file; `trouble` waits for a shard; `waits` has the times |
 //! | starts batches, and takes one from beginning to end | `queue`, `batch` |
 //! | runs its members | `members`; `scripts` with `parts` and the `predictor` |
 //! | keeps its sessions | `attempt`, `pulse`; `locking` while slots move |
@@ -30,6 +30,7 @@ mod room;
 mod scripts;
 mod steps;
 mod trouble;
+mod waits;
 mod waking;
 
 use std::sync::Arc;
@@ -41,7 +42,7 @@ use keyspace::script::KillFlag;
 use memory::{Held, NoRoom};
 use metrics::stats::count;
 use proto::transaction::step::Action;
-use proto::transaction::{Answer, Step};
+use proto::transaction::{Answer, Status, Step};
 use resp::Reply;
 use shard::{
     Hangups, Outcome, Part, ReplySink, Request, Segment, TaskReplySink, UnknownCause, Watch,
@@ -52,6 +53,7 @@ use tokio::time::{Instant, timeout};
 pub use self::hold::HoldError;
 pub(crate) use self::steps::encoded;
 use self::trouble::Trouble;
+use self::waits::Waits;
 use crate::batches::{Member, Verdict};
 use crate::execute::room::{Denial, note_replies};
 use crate::execute::{HUNG_UP, LOCKED, Refused};
@@ -140,20 +142,20 @@ impl Router {
         if member.may_divide() && member.records() > records_max {
             return Ok(member.divided(records_max));
         }
-        let (begun, mut troubled_since, mut held) = (Instant::now(), None, None);
+        let (mut waits, mut held) = (Waits::begin(), None);
         let ended = loop {
             let trouble;
-            (member, trouble) = match self.attempt_across(sink, member, begun, &mut held).await {
+            (member, trouble) = match self.attempt_across(sink, member, &mut waits, &mut held).await
+            {
                 Ok(ended) => break ended,
                 Err(troubled) => troubled,
             };
-            let since = *troubled_since.get_or_insert_with(Instant::now);
-            member = match self.until_usable(sink, member, trouble, since).await {
+            member = match self.until_usable(sink, member, trouble, &mut waits).await {
                 Ok(member) => member,
                 Err(refused) => break Err(refused),
             };
         };
-        self.counted(ended, watches, begun)
+        self.counted(ended, watches, waits.begun)
     }
 
     /// Puts a member into one batch after the other, until it ends or has to wait for a shard.
@@ -161,7 +163,7 @@ impl Router {
         &self,
         sink: &impl ReplySink,
         mut member: Member,
-        begun: Instant,
+        waits: &mut Waits,
         held: &mut Option<Held>,
     ) -> Result<Ended, (Member, Trouble)> {
         member.segment.iter_mut().for_each(|segment| segment.response.clear_replies());
@@ -176,12 +178,14 @@ impl Router {
             if sink.has_hung_up().await {
                 return Ok(Ok(fail(member, Outcome::Unavailable, Reply::error(HUNG_UP))));
             }
-            let turn = match self.turn_if_huge(sink, &member).await {
+            let turn = match self.turn_if_huge(sink, &member, waits).await {
                 Ok(turn) => turn,
                 Err(Denial::HungUp) => continue,
                 Err(Denial::NoRoom) => return Ok(Err(member.lacks_memory())),
             };
-            let Some((returned, verdict)) = self.run_in_batch(sink, member, begun).await else {
+            let submitted_at = Instant::now();
+            let Some((returned, verdict)) = self.run_in_batch(sink, member, waits.begun).await
+            else {
                 return Ok(Ok(lost_segment()));
             };
             drop(turn);
@@ -211,12 +215,16 @@ impl Router {
                         Err(Denial::HungUp) => {}
                         Err(Denial::NoRoom) => return Ok(Err(member.lacks_memory())),
                     }
+                    waits.note_memory(submitted_at);
                 }
-                Verdict::Again if begun.elapsed() < CONTENDED_MAX.max(self.forward_timeout()) => {}
+                Verdict::Again if waits.for_keys() < CONTENDED_MAX.max(self.forward_timeout()) => {}
                 Verdict::Again => {
                     return Ok(Err(member.refused(Outcome::Unavailable, Reply::error(LOCKED))));
                 }
                 Verdict::Troubled(shard, status) => {
+                    if status == Status::NoMemory {
+                        waits.note_memory(submitted_at);
+                    }
                     return Err((member, Trouble { shard, status }));
                 }
             }

@@ -12,6 +12,7 @@ use shard::{Hangups, ReplySink};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::waits::Waits;
 use crate::batches::{Member, SHARED_REPLIES_BYTES_MAX, Seat};
 use crate::execute::room::{Denial, GROWTH, reserve, with_growth};
 use crate::router::Router;
@@ -77,13 +78,14 @@ impl Router {
         &self,
         sink: &impl ReplySink,
         member: &Member,
+        waits: &mut Waits,
     ) -> Result<Option<(MutexGuard<'_, ()>, Held)>, Denial> {
         let parts = member.planned.as_ref().map_or(0, |planned| planned.parts.records());
         let bytes = member.bytes() + KEY_BYTES * member.reach.keys.len() + PART_BYTES * parts;
         if bytes < HUGE_BYTES || member.awaits_outcome {
             return Ok(None);
         }
-        let mut turn = Box::pin(self.batches.huge_turn.lock());
+        let (mut turn, asked_at) = (Box::pin(self.batches.huge_turn.lock()), Instant::now());
         let turn = loop {
             match timeout(Hangups::LONG_WAIT, &mut turn).await {
                 Ok(turn) => break turn,
@@ -94,6 +96,7 @@ impl Router {
         let deadline = Instant::now() + MEMORY_WAIT_MAX;
         loop {
             if let Some(held) = self.shard.memory().reserve_for_copies(bytes, HUGE_COPIES * bytes) {
+                waits.note_memory(asked_at);
                 return Ok(Some((turn, held)));
             }
             (Instant::now() < deadline).then_some(()).ok_or(Denial::NoRoom)?;

@@ -14,6 +14,7 @@ use super::attempt::{Attempt, Order};
 use super::ending::Ending;
 use super::room::{MEMORY_POLL, MEMORY_WAIT_MAX};
 use super::steps::answer_with;
+use super::waits::Waits;
 use crate::batches::Member;
 use crate::execute::{LOCKED, MOVED_POLL, MOVING_MAX, NO_LEADER, Refused};
 use crate::router::{LEADER_POLL, Router};
@@ -29,23 +30,21 @@ pub(super) struct Trouble {
 }
 
 impl Router {
-    /// Returns the member when another attempt may succeed. It has been in trouble `since` then.
+    /// Returns the member when another attempt may succeed.
     pub(super) async fn until_usable(
         &self,
         sink: &impl ReplySink,
         member: Member,
         Trouble { shard, mut status }: Trouble,
-        since: Instant,
+        waits: &mut Waits,
     ) -> Result<Member, Refused> {
         if status == Status::NoMemory {
             // Each attempt takes memory at the other shards, which other transactions may be waiting for.
-            let spread_ms = since.elapsed().min(MEMORY_PAUSE_MAX).as_millis() as u64;
+            let (paused_at, waited) = (Instant::now(), waits.since_refusal());
+            let spread_ms = waited.min(MEMORY_PAUSE_MAX).as_millis() as u64;
             sleep(MEMORY_POLL + Duration::from_millis(random_u64() % (spread_ms + 1))).await;
-            return if since.elapsed() < MEMORY_WAIT_MAX {
-                Ok(member)
-            } else {
-                Err(member.lacks_memory())
-            };
+            waits.note_memory(paused_at);
+            return if waited < MEMORY_WAIT_MAX { Ok(member) } else { Err(member.lacks_memory()) };
         }
         // A lock may have held up only another member of its batch.
         let (mut is_first, mut moving) = (true, None::<Vec<u64>>);
@@ -56,7 +55,7 @@ impl Router {
                 Status::InDoubt => (LEADER_POLL, self.forward_timeout(), LOCKED),
                 _ => (LEADER_POLL, self.forward_timeout(), NO_LEADER),
             };
-            if since.elapsed() >= patience || sink.has_hung_up().await {
+            if waits.for_shards() >= patience || sink.has_hung_up().await {
                 return Err(member.refused(Outcome::Unavailable, Reply::error(error)));
             }
             if status == Status::Moved {
