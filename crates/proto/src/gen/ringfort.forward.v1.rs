@@ -148,6 +148,9 @@ pub struct ExecuteRequest {
     /// Its `writes`, `reads` and `step` have come in parts.
     #[prost(bool, tag = "29")]
     pub has_parts: bool,
+    /// How long its replies will probably be; 0: short. Reads with shorter replies may pass it.
+    #[prost(uint64, tag = "30")]
+    pub expected_bytes: u64,
 }
 /// By which the sender recognizes a request in the shard's log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

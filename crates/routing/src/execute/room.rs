@@ -12,10 +12,6 @@ use tokio::time::{sleep, timeout};
 /// A pipeline gets more room only for a single reply. Its client reads these before the next ones are computed.
 const PIPELINE_ROOM_MAX: usize = 2 << 20;
 
-/// The free room of a connection whose replies are usually not short. It exceeds that of the others, so that a leader
-/// lets those pass.
-const COUNTED_ROOM_BYTES: usize = FREE_ROOM_BYTES + 1;
-
 /// By how much the room grows while it is too little for an unknown number of replies.
 pub(crate) const GROWTH: usize = 4;
 
@@ -46,7 +42,6 @@ impl Room {
         let is_counted = segment.usual_room > UNCOUNTED_BYTES_MAX
             && room == FREE_ROOM_BYTES
             && segment.request.blocking().is_none();
-        let room = if is_counted { COUNTED_ROOM_BYTES } else { room };
         segment.request.room = room;
         let counted = || {
             let mut held = memory.nothing(Account::Replies).into_buffer();
@@ -151,24 +146,5 @@ pub(crate) async fn reserve(
         biased;
         held = memory.reserve(Account::Replies, bytes) => held.map_err(|NoRoom| Denial::NoRoom),
         () = hung_up => Err(Denial::HungUp),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_leader_can_tell_who_usually_has_longer_replies_although_nothing_is_reserved() {
-        let memory = Arc::<Memory>::default();
-        memory.set_limit(1 << 30);
-        let _rooms = memory.reserve_now(Account::Replies, 300 << 20).unwrap();
-        let is_large = |usual_room| {
-            let mut segment = Box::<Segment>::default();
-            segment.usual_room = usual_room;
-            let _room = Room::offer(&memory, &mut segment);
-            segment.request.room > FREE_ROOM_BYTES
-        };
-        assert_eq!([100, 20_000, 1 << 20].map(is_large), [false, true, true]);
     }
 }

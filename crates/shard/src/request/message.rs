@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use ::proto::forward::{self as proto, ExecuteRequest, ExecuteResponse};
 use keyspace::Run;
 use keyspace::entry::{EntryWriter, Record, RequestId};
-use memory::Memory;
+use memory::{FREE_ROOM_BYTES, Memory, UNCOUNTED_BYTES_MAX};
 use metrics::Metrics;
 use metrics::report::Report;
 use prost::Message;
@@ -50,6 +50,7 @@ impl Segment {
             reads: copying_in_turn(request.reads.bytes(), || request.reads.raw().to_vec().into()),
             literals: request.literals.to_vec().into(),
             room_bytes: request.room as u64,
+            expected_bytes: self.expected_bytes() as u64,
             may_divide: request.may_divide && request.room > 0,
             session: session.unwrap_or(0),
             watched_exec: session.is_some(),
@@ -66,6 +67,16 @@ impl Segment {
             wants_report: response.report.is_some(),
             is_monitored: response.report.as_ref().is_some_and(|report| report.is_monitored),
             ..ExecuteRequest::default()
+        }
+    }
+
+    /// How long its replies will probably be; 0: short.
+    #[inline]
+    fn expected_bytes(&self) -> usize {
+        match self.request.room {
+            reserved if reserved > FREE_ROOM_BYTES => reserved,
+            free if free.min(self.usual_room) > UNCOUNTED_BYTES_MAX => free.min(self.usual_room),
+            _ => 0,
         }
     }
 
@@ -350,6 +361,18 @@ fn decode_ops(numbers: &[u32]) -> Option<Vec<Op>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_leader_is_told_how_long_the_replies_will_probably_be() {
+        let expected = |(room, usual_room)| {
+            let mut segment = Segment::of(Request { room, ..Request::default() });
+            segment.usual_room = usual_room;
+            segment.request_message().expected_bytes
+        };
+        let (free, crowded) = (FREE_ROOM_BYTES, UNCOUNTED_BYTES_MAX);
+        let rooms = [(free, 100), (free, 5000), (crowded, 5000), (1 << 20, 100)];
+        assert_eq!(rooms.map(expected), [0, 5000, 0, 1 << 20]);
+    }
 
     #[test]
     fn operations_survive_the_wire() {
