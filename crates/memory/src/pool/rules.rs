@@ -26,6 +26,10 @@ const LESSER_SMALL_BYTES_MAX: usize = 512 << 10;
 /// The largest medium reservation is this share of the pool.
 const MEDIUM_ONE_IN: usize = 8;
 
+/// A large room for replies begins to overdraw the pool only while unread ones have at most this share. Smaller ones
+/// would otherwise wait for as long as slow readers of larger ones keep coming.
+const UNREAD_ONE_IN: usize = 2;
+
 /// So many of a class may overdraw the pool. Of the large ones, one may.
 const SMALL_OVERDRAFTS_MAX: usize = 8;
 const MEDIUM_OVERDRAFTS_MAX: usize = 2;
@@ -34,7 +38,7 @@ const MEDIUM_OVERDRAFTS_MAX: usize = 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Class {
     Small,
-    /// A request whose size [is known](Held::expect), and of which the pool could hold several.
+    /// A room for replies or a request whose size [is known](Held::expect), of which the pool could hold several.
     Medium,
     Large,
 }
@@ -76,11 +80,10 @@ impl Held {
 
     /// Its class while it grows to so many bytes.
     pub(super) fn class(&self, bytes: usize) -> Class {
+        let is_known = self.expected_bytes > 0 || self.account == Account::Replies;
         match bytes.max(self.expected_bytes) {
             ..=SMALL_BYTES_MAX => Class::Small,
-            all if self.expected_bytes > 0 && all <= self.pool().size() / MEDIUM_ONE_IN => {
-                Class::Medium
-            }
+            all if is_known && all <= self.pool().size() / MEDIUM_ONE_IN => Class::Medium,
             _ => Class::Large,
         }
     }
@@ -216,20 +219,31 @@ impl Held {
                 self.take_overdraft(class, |count| count < count_max || waited.is_overdue)
             }
             Class::Medium
-                if fits && self.take_overdraft(class, |count| count < MEDIUM_OVERDRAFTS_MAX) =>
+                if fits
+                    && self.account != Account::Replies
+                    && self.take_overdraft(class, |count| count < MEDIUM_OVERDRAFTS_MAX) =>
             {
                 true
             }
-            Class::Medium | Class::Large => fits && self.overdraws_much(more, free, waited),
+            Class::Medium | Class::Large => fits && self.overdraws_much(more, class, free, waited),
         }
     }
 
     /// The same for the one overdraft that has no limit but the process' memory.
-    fn overdraws_much(&mut self, more: usize, free: usize, waited: Waited) -> bool {
+    fn overdraws_much(&mut self, more: usize, class: Class, free: usize, waited: Waited) -> bool {
         let (memory, pool) = (&self.memory, self.pool());
-        // One overdraft after the other would fill the process with replies that nobody reads.
-        let unread = memory.all_held_bytes().saturating_sub(memory.reserved_bytes());
-        let may_begin = self.account == Account::Work || unread <= pool.size();
+        // One overdraft after the other would fill the process with what stays: replies that nobody reads, or input
+        // behind blocked commands. Only further replies have to wait for slow readers.
+        let charged = memory.all_held_bytes().saturating_sub(memory.reserved_bytes());
+        let unread = memory.charged_bytes(Account::Replies);
+        let may_begin = match self.account {
+            Account::Work => true,
+            Account::Requests | Account::Names => charged.saturating_sub(unread) <= pool.size(),
+            Account::Replies => {
+                charged <= pool.size()
+                    && (class == Class::Medium || unread <= pool.size() / UNREAD_ONE_IN)
+            }
+        };
         // A request of another node that was just refused cannot wait here, and is sent again. One that has much
         // already must go on, or that claim would wait for it.
         let leaves_claim = self.bytes > SMALL_BYTES_MAX || more + pool.claimed_bytes() <= free;

@@ -422,12 +422,28 @@ async fn large_uploads_leave_room_for_smaller_requests() {
 }
 
 #[tokio::test]
+async fn slow_readers_of_large_replies_hold_up_neither_requests_nor_smaller_replies() {
+    let memory = memory();
+    let reserve = |account, mb| memory.reserve(account, mb * MB).now_or_never();
+    let unread =
+        || reserve(Account::Replies, 100).map(|_| memory.charge(Account::Replies, 90 * MB));
+    let _unread: Vec<Held> = std::iter::from_fn(unread).collect();
+    let mut next = pin!(memory.reserve(Account::Replies, 100 * MB));
+    assert!(poll!(&mut next).is_pending());
+    assert!(reserve(Account::Replies, 50).is_some());
+    let _more = memory.charge(Account::Replies, 50 * MB);
+    assert!(reserve(Account::Replies, 50).is_none());
+    assert!(reserve(Account::Requests, 100).is_some());
+}
+
+#[tokio::test]
 async fn readers_are_blamed_only_if_their_replies_are_in_the_way() {
     for (unread_mb, requests_mb, is_blamed) in [(20, 500, false), (500, 20, true)] {
+        let account = if is_blamed { Account::Replies } else { Account::Requests };
         let memory = memory();
         let _requests = memory.reserve(Account::Requests, requests_mb * MB).await.unwrap();
         let _unread = memory.charge(Account::Replies, unread_mb * MB);
-        let mut waiting = pin!(memory.reserve(Account::Requests, 100 * MB));
+        let mut waiting = pin!(memory.reserve(account, 100 * MB));
         assert!(timeout(READERS_WAIT_MAX * 3 / 2, &mut waiting).await.is_err());
         assert_eq!((memory.is_starved(), memory.waits_for_readers()), (true, is_blamed));
     }
