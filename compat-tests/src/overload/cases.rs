@@ -50,7 +50,7 @@ const fn holding(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 46] = [
+pub const CASES: [Case; 47] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -60,6 +60,7 @@ pub const CASES: [Case; 46] = [
         spread_pipelines,
     ),
     case("large-mgets", "40 slow readers MGET 12 MB from all shards", large_mgets),
+    case("huge-mgets", "9 prompt readers MGET 48 MB from all shards", huge_mgets),
     case("long-lists", "60 slow readers LRANGE 10 MB", long_lists),
     case("keys", "20 clients ask for KEYS * of 500,000", keys),
     holding(case("large-scripts", "12 scripts return 20 MB", large_scripts)),
@@ -195,6 +196,16 @@ fn large_mgets(load: &Load) {
         load.dawdle();
         client.expect_line("*", &VALUES.to_string());
         (0..VALUES).for_each(|n| client.expect_string(load.value(n)));
+    });
+}
+
+fn huge_mgets(load: &Load) {
+    let count = load.scaled(48);
+    let keys: String = (0..count).map(|n| format!(" value:{}", n % VALUES)).collect();
+    load.clients(9, |client, _| {
+        client.send(&words(&format!("MGET{keys}")));
+        client.expect_line("*", &count.to_string());
+        (0..count).for_each(|n| client.expect_string(load.value(n)));
     });
 }
 

@@ -241,6 +241,11 @@ impl Memory {
         self.obtainable_with_loan(&self.plan(), 0).max(SMALL_BYTES_MAX)
     }
 
+    /// The same without what others have only reserved, which may never have been in use.
+    pub fn surely_obtainable_bytes(&self) -> usize {
+        self.obtainable_bytes().saturating_sub(self.unallocated_bytes())
+    }
+
     /// The memory for the next attempt of work that `had` too little and has `wanted` more, beside the room for its
     /// reply. It is refused only if the process stays too large for a while: what other work has just freed is still
     /// resident. Cancel-safe.

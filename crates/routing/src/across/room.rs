@@ -111,12 +111,15 @@ impl Router {
         member: &mut Member,
     ) -> Result<Held, Denial> {
         let (memory, wanted) = (self.shard.memory(), std::mem::take(&mut member.wanted));
-        // Room beyond what was asked for may take half of all. Other shards may ask next.
-        let share_max =
-            memory.obtainable_bytes() / 2 / COPIES / (wanted.len() + member.room.len()).max(1);
+        // Room beyond what was asked for may take half of all, since other shards may ask next. While memory is scarce,
+        // it would only make this one wait among larger ones.
+        let shards = BTreeSet::from_iter(wanted.keys().chain(member.room.keys())).len().max(1);
+        let is_scarce = memory.is_tight() || memory.waiters() > 0;
+        let further_bytes = if is_scarce { 0 } else { memory.surely_obtainable_bytes() / 2 };
+        let share_max = further_bytes / COPIES / shards;
         for (shard, bytes) in wanted {
             let room = member.room.entry(shard).or_default();
-            // With this room it was the leader that lacked the memory.
+            // A leader that asks for no more than it had cannot send such replies at all.
             (bytes > *room).then_some(()).ok_or(Denial::NoRoom)?;
             *room = with_growth(bytes).max(room.saturating_mul(GROWTH)).min(share_max).max(bytes);
         }

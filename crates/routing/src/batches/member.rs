@@ -142,7 +142,7 @@ impl Member {
 
     /// Whether its batch may occupy a thread for long.
     pub(crate) fn is_large(&self) -> bool {
-        shard::is_large(self.bytes(), self.reach.keys.len())
+        shard::is_large(self.bytes() + self.room.values().sum::<usize>(), self.reach.keys.len())
     }
 
     /// Its segment, to be sent again in pieces of so many records.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base::level;
+use base::long_work::hand_over;
 use base::random::random_u64;
 use keyspace::across::{KeyId, PartDraft, Reach};
 use keyspace::entry::{Record, RecordReader};
@@ -14,6 +15,7 @@ use transaction::{Envelope, Mode, Patience, Refusal, Scope, SessionId};
 
 use crate::across::{Claim, Flaw, Work, each_key};
 use crate::eviction::room_bytes;
+use crate::long_commands::is_large;
 use crate::shard::Shard;
 use crate::watch::WatchFlag;
 
@@ -22,6 +24,9 @@ pub const STEP_BYTES_MAX: usize = 512 << 20;
 
 /// What a replica holds for each command of a step while it applies their effects, beside its bytes.
 const EFFECT_BYTES: usize = 256;
+
+/// A step has more room for its replies only if an earlier attempt has shown that they are long.
+const USUAL_ROOM_MAX: usize = 8 << 20;
 
 /// The keys that a refusal names.
 const HELD_KEYS_MAX: usize = 256;
@@ -232,23 +237,35 @@ fn run_commands(
 ) -> Result<Vec<u8>, Status> {
     let wanted_max = usize::try_from(run.replies_bytes_max).ok().filter(|bytes| *bytes > 0);
     let replies_bytes_max = wanted_max.unwrap_or(STEP_BYTES_MAX).min(STEP_BYTES_MAX);
-    draft.limit_replies(
-        wanted_max.filter(|bytes| *bytes < STEP_BYTES_MAX).unwrap_or(usize::MAX).min(spare_bytes),
-    );
+    let room = wanted_max.filter(|bytes| *bytes < STEP_BYTES_MAX);
+    draft.limit_replies(room.unwrap_or(usize::MAX).min(spare_bytes));
     let malformed = |why: &str| {
         tracing::warn!("refused a malformed step of a transaction: {why}");
         Status::Unavailable
     };
     let (mut records, mut replies) = (RecordReader::new(&run.commands), Vec::new());
-    let mut parts_bytes = 0;
+    let (mut parts_bytes, mut parts, mut is_long) = (0, 0, false);
     while let Some(record) = records.next_record().map_err(|bad| malformed(bad.0))? {
         let Record::Command { db, args } = record else {
             return Err(malformed("a record that is no command"));
         };
+        if !is_long && (room > Some(USUAL_ROOM_MAX) || is_large(replies.len(), 0)) {
+            is_long = true;
+            hand_over();
+            // Each growth would copy them. What stays unused never becomes resident.
+            replies.reserve_exact(room.unwrap_or(0).min(spare_bytes).saturating_sub(replies.len()));
+        }
         let (before, ran) = (draft.effects_bytes(), draft.run(db, &args, &mut replies));
         parts_bytes += if draft.effects_bytes() > before { EFFECT_BYTES } else { 0 };
+        parts += 1;
         if draft.wanted_bytes().is_some() || replies.len() > replies_bytes_max {
-            *wanted_bytes = draft.wanted_bytes().unwrap_or(0).saturating_add(replies.len()) as u64;
+            let needed = draft.wanted_bytes().unwrap_or(replies.len());
+            if room.is_some_and(|room| spare_bytes < room && needed <= room) {
+                // Others have the memory now, and the coordinator comes again.
+                return Err(Status::NoMemory);
+            }
+            let left = std::iter::from_fn(|| records.next_record().ok()?.map(drop)).count();
+            *wanted_bytes = guess_of_all(needed, replies.len(), (parts, left)) as u64;
             return Err(Status::TooLarge);
         } else if draft.effects_bytes() > STEP_BYTES_MAX {
             return Err(Status::TooLarge);
@@ -258,4 +275,44 @@ fn run_commands(
         ran.map_err(malformed)?;
     }
     Ok(replies)
+}
+
+/// The size of all replies, if the first `parts` have `needed` so much, of which the `earlier` ones have fitted. The
+/// parts that are `left` may be much smaller or larger, so it adds between an eighth and all of what has fitted.
+fn guess_of_all(needed: usize, earlier: usize, (parts, left): (usize, usize)) -> usize {
+    let further = (needed / parts).saturating_mul(left).min(earlier);
+    needed.saturating_add(if left > 0 { further.max(earlier / 8) } else { 0 })
+}
+
+#[cfg(test)]
+mod tests {
+    use keyspace::Keyspace;
+    use keyspace::entry::EntryWriter;
+
+    use super::*;
+
+    #[test]
+    fn replies_that_only_the_leader_has_no_memory_for_are_tried_again() {
+        let status = |room: u64, spare_bytes| {
+            let mut draft = PartDraft::new(Arc::new(Keyspace::new(1)));
+            draft.begin(Clock { now_ms: 1_800_000_000_000, seed: 1 }, None);
+            let mut commands = EntryWriter::default();
+            commands.command(0, &[b"SET", b"key", &[0; 10_000]]);
+            (0..100).for_each(|_| commands.command(0, &[b"GET", b"key"]));
+            let commands = commands.into_raw().into();
+            let run = Run { commands, replies_bytes_max: room, ..Run::default() };
+            run_commands(&mut draft, &run, spare_bytes, &mut 0).err()
+        };
+        assert_eq!(status(2 << 20, 2 << 20), None);
+        assert_eq!(status(1 << 19, 2 << 20), Some(Status::TooLarge));
+        assert_eq!(status(2 << 20, 1 << 19), Some(Status::NoMemory));
+    }
+
+    #[test]
+    fn a_step_asks_for_about_as_much_room_as_its_replies_need() {
+        assert_eq!(guess_of_all(3000, 2900, (30, 4)), 3400, "equal parts");
+        assert_eq!(guess_of_all(3000, 2900, (30, 0)), 3000, "it was the last one");
+        assert_eq!(guess_of_all(3000, 0, (1, 9000)), 3000, "a large one may be alone");
+        assert_eq!(guess_of_all(9000, 8000, (9000, 30)), 10_000, "and so may the last ones");
+    }
 }
