@@ -12,7 +12,7 @@ use shard::{Hangups, ReplySink};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::waits::Waits;
+use super::waits::{MemoryWait, Waits};
 use crate::batches::{Member, SHARED_REPLIES_BYTES_MAX, Seat};
 use crate::execute::room::{Denial, GROWTH, reserve, with_growth};
 use crate::router::Router;
@@ -32,8 +32,7 @@ const PART_BYTES: usize = 128;
 /// connection has reserved one of those and its turn reserves another. A replica reserves for the step that it gets.
 const HUGE_COPIES: usize = 3;
 
-/// For how long a transaction waits for a process that has no memory for it, and how often it looks.
-pub(super) const MEMORY_WAIT_MAX: Duration = Duration::from_secs(60);
+/// How often a transaction looks whether a process has the memory for it.
 pub(super) const MEMORY_POLL: Duration = Duration::from_millis(100);
 
 /// What the replies to a batch's steps may take; 0: as much as a message can.
@@ -93,13 +92,14 @@ impl Router {
                 Err(_) => {}
             }
         };
-        let deadline = Instant::now() + MEMORY_WAIT_MAX;
+        let mut wait = MemoryWait::begin();
         loop {
             if let Some(held) = self.shard.memory().reserve_for_copies(bytes, HUGE_COPIES * bytes) {
                 waits.note_memory(asked_at);
                 return Ok(Some((turn, held)));
             }
-            (Instant::now() < deadline).then_some(()).ok_or(Denial::NoRoom)?;
+            wait.goes_on(self.shard.memory()).then_some(()).ok_or(Denial::NoRoom)?;
+            (!sink.has_hung_up().await).then_some(()).ok_or(Denial::HungUp)?;
             sleep(MEMORY_POLL).await;
         }
     }

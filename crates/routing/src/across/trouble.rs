@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::CONTENDED_MAX;
 use super::attempt::{Attempt, Order};
 use super::ending::Ending;
-use super::room::{MEMORY_POLL, MEMORY_WAIT_MAX};
+use super::room::MEMORY_POLL;
 use super::steps::answer_with;
 use super::waits::Waits;
 use crate::batches::Member;
@@ -40,11 +40,13 @@ impl Router {
     ) -> Result<Member, Refused> {
         if status == Status::NoMemory {
             // Each attempt takes memory at the other shards, which other transactions may be waiting for.
-            let (paused_at, waited) = (Instant::now(), waits.since_refusal());
+            let (paused_at, waited) = (Instant::now(), waits.at_shards().since.elapsed());
             let spread_ms = waited.min(MEMORY_PAUSE_MAX).as_millis() as u64;
             sleep(MEMORY_POLL + Duration::from_millis(random_u64() % (spread_ms + 1))).await;
             waits.note_memory(paused_at);
-            return if waited < MEMORY_WAIT_MAX { Ok(member) } else { Err(member.lacks_memory()) };
+            // The large requests that keep a leader busy usually hold memory at this process too.
+            let goes_on = waits.at_shards().goes_on(self.shard.memory());
+            return if goes_on { Ok(member) } else { Err(member.lacks_memory()) };
         }
         // A lock may have held up only another member of its batch.
         let (mut is_first, mut moving) = (true, None::<Vec<u64>>);

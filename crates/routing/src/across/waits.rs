@@ -3,7 +3,14 @@
 
 use std::time::Duration;
 
+use memory::{Account, Memory, SMALL_BYTES_MAX};
 use tokio::time::Instant;
+
+/// A transaction gives up when no other client has released memory for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// It also does after this long, since it may never fit.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// The waits of one transaction, over all its attempts.
 pub(super) struct Waits {
@@ -12,14 +19,39 @@ pub(super) struct Waits {
     for_memory: Duration,
     /// What [`Waits::for_keys`] was when a shard first could not be used.
     troubled_after: Option<Duration>,
-    /// When a shard first had no memory for it.
-    refused_at: Option<Instant>,
+    at_shards: Option<MemoryWait>,
+}
+
+/// A wait for a process that has no memory for a transaction.
+pub(super) struct MemoryWait {
+    pub(super) since: Instant,
+    released_at: Instant,
+    /// The most that was held since then.
+    most_bytes: usize,
+}
+
+impl MemoryWait {
+    pub(super) fn begin() -> MemoryWait {
+        let since = Instant::now();
+        MemoryWait { since, released_at: since, most_bytes: 0 }
+    }
+
+    /// Looks at what others hold, and returns whether the wait may go on. Their requests do not count: two
+    /// transactions that can never fit would take each other's attempts for progress.
+    pub(super) fn goes_on(&mut self, memory: &Memory) -> bool {
+        let bytes = memory.held_bytes(Account::Replies) + memory.held_bytes(Account::Work);
+        if bytes + SMALL_BYTES_MAX < self.most_bytes {
+            (self.released_at, self.most_bytes) = (Instant::now(), 0);
+        }
+        self.most_bytes = self.most_bytes.max(bytes);
+        self.released_at.elapsed() < SILENCE_MAX && self.since.elapsed() < MEMORY_WAIT_MAX
+    }
 }
 
 impl Waits {
     pub(super) fn begin() -> Waits {
         let begun = Instant::now();
-        Waits { begun, for_memory: Duration::ZERO, troubled_after: None, refused_at: None }
+        Waits { begun, for_memory: Duration::ZERO, troubled_after: None, at_shards: None }
     }
 
     /// Counts the time `since` then as a wait for memory.
@@ -38,15 +70,31 @@ impl Waits {
         for_keys.saturating_sub(*self.troubled_after.get_or_insert(for_keys))
     }
 
-    /// The time from the first call on, at which a shard had no memory.
-    pub(super) fn since_refusal(&mut self) -> Duration {
-        self.refused_at.get_or_insert_with(Instant::now).elapsed()
+    /// Its wait for the memory of shards, which begins with the first call.
+    pub(super) fn at_shards(&mut self) -> &mut MemoryWait {
+        self.at_shards.get_or_insert_with(MemoryWait::begin)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+
+    #[test]
+    fn a_wait_for_memory_goes_on_while_others_release_some() {
+        let (memory, now) = (Arc::<Memory>::default(), Instant::now());
+        let mut wait = MemoryWait { released_at: now - SILENCE_MAX, ..MemoryWait::begin() };
+        let [small, large] = [1, 80].map(|mb| memory.charge(Account::Replies, mb << 20));
+        assert!(!wait.goes_on(&memory));
+        drop(small);
+        assert!(!wait.goes_on(&memory));
+        drop(large);
+        assert!(wait.goes_on(&memory));
+        wait.since = now - MEMORY_WAIT_MAX;
+        assert!(!wait.goes_on(&memory));
+    }
 
     #[test]
     fn a_wait_for_memory_counts_against_no_other_limit() {
@@ -57,7 +105,7 @@ mod tests {
             ..Waits::begin()
         };
         waits.note_memory(ago(49));
-        let waited = [waits.for_keys(), waits.for_shards(), waits.since_refusal()];
+        let waited = [waits.for_keys(), waits.for_shards(), waits.at_shards().since.elapsed()];
         assert_eq!(waited.map(|time| (time.as_secs_f64() / 3600.0).round()), [4.0, 3.0, 0.0]);
     }
 }
