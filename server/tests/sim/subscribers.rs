@@ -24,6 +24,8 @@ const CALM_MS: u64 = 2_500;
 /// How often a subscriber looks whether the run is over.
 const POLL: Duration = Duration::from_millis(500);
 
+const NOBODY_SUBSCRIBES: &str = "messages: without faults, nobody can subscribe";
+
 /// Adds the counter's new value to the message, and writes another key too.
 const COUNT_AND_PUBLISH: &str = "redis.call('incr',KEYS[2])return(redis.call('publish','news',ARGV[1]..'/'..redis.call('incr',KEYS[1])))";
 
@@ -34,6 +36,10 @@ pub struct Messages {
     sent: RefCell<Vec<(usize, bool)>>,
     subscriptions: RefCell<Vec<Subscription>>,
     listening: Cell<usize>,
+    /// The hosts of the subscribers that are connected.
+    connected: RefCell<Vec<usize>>,
+    /// The hosts that are known to be no members any more. Their operator would have stopped them.
+    removed: RefCell<BTreeSet<usize>>,
     /// A channel whose only message has not reached its new subscriber.
     missed: Cell<Option<u64>>,
     /// The publishers have finished, and a node has had time to learn of a gap.
@@ -116,8 +122,14 @@ impl Messages {
         while !self.is_over.get() {
             sleep(Duration::from_millis(random.between(1, 200))).await;
             let host = random.below(clients.servers as u64) as usize;
+            if self.removed.borrow().contains(&host) {
+                continue;
+            }
             if let Ok(connection) = subscribe(host, ANSWER_TIMEOUT).await {
+                self.connected.borrow_mut().push(host);
                 let subscription = self.receive(connection, host).await;
+                let at = self.connected.borrow().iter().position(|other| *other == host);
+                self.connected.borrow_mut().remove(at.expect("it was added above"));
                 self.subscriptions.borrow_mut().push(subscription);
             }
         }
@@ -198,6 +210,16 @@ impl Messages {
         // Those who were at a machine that has lost its power go to another one.
         self.is_calm.set(true);
         cluster.advance(CALM_MS)?;
+        // A change of the shards may outlast the faults, and remove the nodes of all subscribers.
+        cluster.wait_for(FINISH_NS / MS, |cluster| {
+            let mut removed = self.removed.borrow_mut();
+            for (host, node) in cluster.replicas() {
+                let is_removed = node.router.topology().has_removed(node.router.node_id());
+                removed.extend(is_removed.then_some(host));
+            }
+            let has_none = self.connected.borrow().iter().all(|host| removed.contains(host));
+            has_none.then(|| NOBODY_SUBSCRIBES.into())
+        })?;
         self.finish(cluster)
     }
 
@@ -213,7 +235,7 @@ impl Messages {
         }
         let subscriptions = self.subscriptions.borrow();
         if !subscriptions.iter().any(|it| it.is_open) {
-            return Err("messages: without faults, nobody can subscribe".into());
+            return Err(NOBODY_SUBSCRIBES.into());
         }
         let sent = self.sent.borrow();
         subscriptions
