@@ -299,7 +299,7 @@ mod tests {
             let mut commands = EntryWriter::default();
             commands.command(0, &[b"SET", b"key", &[0; 10_000]]);
             (0..100).for_each(|_| commands.command(0, &[b"GET", b"key"]));
-            let commands = commands.into_raw().into();
+            let commands = commands.into_raw();
             let run = Run { commands, replies_bytes_max: room, ..Run::default() };
             run_commands(&mut draft, &run, spare_bytes, &mut 0).err()
         };
