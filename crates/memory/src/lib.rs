@@ -161,7 +161,7 @@ impl Memory {
     }
 
     fn new(source: Source, lanes: Lanes) -> Memory {
-        let plan = Plan::of(Usage::UNLIMITED, &[], 0, &mut None);
+        let plan = Plan::of(Usage::UNLIMITED, &[], (0, 0), &mut None);
         let (tenants, measured_at, short_at_bytes) = Default::default();
         let state =
             State { source, configured_bytes: 0, tenants, plan, measured_at, short_at_bytes };
@@ -250,7 +250,8 @@ impl Memory {
                 Usage::of_process(state.configured_bytes, used_bytes)
             }
         };
-        let plan = Plan::of(usage, &demands, charged, &mut state.short_at_bytes);
+        let resident = self.resident_bytes.load(Ordering::Relaxed);
+        let plan = Plan::of(usage, &demands, (charged, resident), &mut state.short_at_bytes);
         if let Source::System { trigger, release, .. } = &mut state.source {
             let data_bytes = demands.iter().map(|it| it.bytes).sum();
             let includes_gaps =

@@ -98,11 +98,12 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Beside what is charged, the process holds the `resident_bytes` of reservations, such as half-read requests.
     /// `short_at_bytes` is kept from one plan to the next.
     pub(crate) fn of(
         usage: Usage,
         replicas: &[Demand],
-        charged_bytes: usize,
+        (charged_bytes, resident_bytes): (usize, usize),
         short_at_bytes: &mut Option<usize>,
     ) -> Plan {
         let (limit, count) = (usage.limit_bytes, replicas.len().max(1));
@@ -117,7 +118,7 @@ impl Plan {
         let margin = Margin::of_limit(limit);
         let spare_bytes = usage.free_bytes.saturating_sub(margin.bytes());
         let is_short = spare_bytes == 0;
-        let left_by_data = usage.free_bytes.saturating_add(charged_bytes);
+        let left_by_data = usage.free_bytes.saturating_add(charged_bytes + resident_bytes);
         let is_near = is_short || left_by_data < margin.bytes() + margin.bytes() / 2;
         // A full process stays so when it only returns what it has just freed, or nobody would see its warning.
         let stays_near = is_near || left_by_data < 2 * margin.bytes() + margin.bytes() / 2;
@@ -251,7 +252,7 @@ mod tests {
 
     fn plan(limit_mb: usize, used_mb: usize, replicas: &[(usize, usize)]) -> Plan {
         let replicas: Vec<_> = replicas.iter().map(|(mb, max)| demand(*mb, *max)).collect();
-        Plan::of(Usage::of_process(limit_mb * MB, used_mb * MB), &replicas, 0, &mut None)
+        Plan::of(Usage::of_process(limit_mb * MB, used_mb * MB), &replicas, (0, 0), &mut None)
     }
 
     #[test]
@@ -279,7 +280,7 @@ mod tests {
     #[test]
     fn deleted_keys_make_room_though_the_process_stays_as_large() {
         let (usage, mut short_at) = (Usage::of_process(1024 * MB, 950 * MB), None);
-        let mut is_full = |mb| Plan::of(usage, &[demand(mb, 0)], 0, &mut short_at).is_full();
+        let mut is_full = |mb| Plan::of(usage, &[demand(mb, 0)], (0, 0), &mut short_at).is_full();
         assert_eq!([700, 600, 700].map(&mut is_full), [true, false, true]);
     }
 
@@ -288,7 +289,7 @@ mod tests {
         let mut short_at = None;
         let is_full = |used_mb| {
             let usage = Usage::of_process(1024 * MB, used_mb * MB);
-            Plan::of(usage, &[demand(700, 0)], 0, &mut short_at).is_full()
+            Plan::of(usage, &[demand(700, 0)], (0, 0), &mut short_at).is_full()
         };
         assert_eq!([900, 930, 900, 860].map(is_full), [false, true, true, false]);
     }
@@ -298,17 +299,26 @@ mod tests {
         let is_full = |max_mb, charged_mb: usize| {
             let usage = Usage::of_process(1024 * MB, 970 * MB);
             let replicas = [demand(600, max_mb)];
-            Plan::of(usage, &replicas, charged_mb * MB, &mut Some(700 * MB)).is_full()
+            Plan::of(usage, &replicas, (charged_mb * MB, 0), &mut Some(700 * MB)).is_full()
         };
         assert_eq!([is_full(0, 0), is_full(700, 0)], [true, false]);
         assert!(!is_full(0, 20), "replies have taken it, which will leave");
     }
 
     #[test]
+    fn requests_that_are_arriving_do_not_make_a_process_full() {
+        let is_full = |resident_mb: usize| {
+            let usage = Usage::of_process(1024 * MB, 940 * MB);
+            Plan::of(usage, &[demand(600, 0)], (0, resident_mb * MB), &mut None).is_full()
+        };
+        assert_eq!([0, 100].map(is_full), [true, false]);
+    }
+
+    #[test]
     fn one_replica_gets_the_room_of_another_only_after_its_checkpoint() {
         let with_shrunk = |mb| {
             let replicas = [Demand { shrunk_bytes: mb * MB, ..demand(0, 0) }, demand(100, 0)];
-            Plan::of(Usage::of_process(1024 * MB, 200 * MB), &replicas, 0, &mut None)
+            Plan::of(Usage::of_process(1024 * MB, 200 * MB), &replicas, (0, 0), &mut None)
         };
         let [before, after] = [750, 0].map(with_shrunk);
         assert_eq!((before.is_full(), before.shrunk_bytes_max), (true, 32 * MB));
@@ -320,7 +330,7 @@ mod tests {
         let limits = |kept_mb: [usize; 3]| {
             let replicas = kept_mb.map(|mb| Demand { kept_bytes: mb * MB, ..demand(250, 0) });
             let usage = Usage::of_process(1024 * MB, (900 + kept_mb.iter().sum::<usize>()) * MB);
-            let plan = Plan::of(usage, &replicas, 0, &mut None);
+            let plan = Plan::of(usage, &replicas, (0, 0), &mut None);
             [[1, 2], [0, 2], [0, 1]]
                 .map(|others| plan.kept_bytes_max(others.map(|at| &replicas[at])) / MB)
         };
@@ -339,7 +349,7 @@ mod tests {
     #[test]
     fn other_programs_do_not_stop_the_writes_of_a_shard() {
         let usage = Usage { limit_bytes: 1024 * MB, free_bytes: 0, own_bytes: 100 * MB };
-        let plan = Plan::of(usage, &[demand(50, 0)], 0, &mut None);
+        let plan = Plan::of(usage, &[demand(50, 0)], (0, 0), &mut None);
         assert_eq!((plan.is_full(), plan.reported_bytes()), (true, None));
     }
 }
