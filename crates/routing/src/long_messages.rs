@@ -23,8 +23,9 @@ const PASSING_MAX: usize = 256;
 /// Longer responses let others pass, since thousands of them may be queued.
 const SHORT_RESPONSE_BYTES_MAX: usize = FREE_ROOM_BYTES / 2;
 
-/// A leader holds a request as it has arrived, decoded, and in the log's buffer.
+/// A leader holds a request as it has arrived, decoded, and in the log's buffer. A read does not enter the log.
 const COPIES: usize = 3;
+const READ_COPIES: usize = 2;
 
 /// A message to send.
 pub(crate) enum Sent<M> {
@@ -180,7 +181,9 @@ impl ArrivingRequests {
     /// Keeps a part. The stream cannot wait for memory: other requests follow, which release some.
     pub(crate) fn add(&mut self, mut part: ExecuteRequest, memory: &Arc<Memory>) {
         let whole_bytes = usize::try_from(part.whole_bytes).unwrap_or(usize::MAX);
-        let bytes = whole_bytes.saturating_mul(COPIES);
+        // The writes of a request come before its reads.
+        let bytes =
+            whole_bytes.saturating_mul(if part.reads.is_empty() { COPIES } else { READ_COPIES });
         let is_admitted = self.is_from_sibling && !part.step.is_empty();
         let begin = || {
             let mut held =
@@ -200,7 +203,14 @@ impl ArrivingRequests {
 
     /// Gives a request the bytes of its parts, and returns their memory.
     pub(crate) fn complete(&mut self, request: &mut ExecuteRequest) -> Result<Held, NoRoom> {
-        let (fields, held) = self.all.remove(&request.id).ok_or(NoRoom)??;
+        let (fields, mut held) = self.all.remove(&request.id).ok_or(NoRoom)??;
+        // A read is decoded at once, and may then wait for memory. Whoever has that must not wait for its copies.
+        let is_read = fields[0].is_empty() && !fields[1].is_empty();
+        held.set_resident(if is_read {
+            held.bytes()
+        } else {
+            fields.iter().map(BytesMut::len).sum()
+        });
         long_fields(request).into_iter().zip(fields).for_each(|(to, from)| *to = from.freeze());
         Ok(held)
     }
@@ -273,6 +283,20 @@ mod tests {
         let Sent::Long(parts) = request(writes(1, 10 << 20), || true) else { panic!("it is long") };
         parts.filter(|part| !part.has_parts).for_each(|part| arriving.add(part, &memory));
         assert!(arriving.complete(&mut writes(1, 0)).is_err());
+    }
+
+    #[test]
+    fn a_read_that_has_arrived_does_not_hold_up_a_transaction() {
+        let (memory, mut arriving) = (Arc::<Memory>::default(), ArrivingRequests::default());
+        memory.set_limit(40 << 20);
+        let mut read =
+            ExecuteRequest { id: 1, reads: vec![0; 10 << 20].into(), ..Default::default() };
+        let Sent::Long(parts) = request(read.clone(), || true) else { panic!("it is long") };
+        parts.filter(|part| !part.has_parts).for_each(|part| arriving.add(part, &memory));
+        let may_run = || memory.reserve_for_copies(10 << 20, 30 << 20).is_ok();
+        assert!(!may_run());
+        let held = arriving.complete(&mut read).expect("it fits");
+        assert_eq!((held.bytes(), may_run()), (20 << 20, true));
     }
 
     #[test]

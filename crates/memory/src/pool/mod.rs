@@ -197,13 +197,13 @@ impl Memory {
         self: &Arc<Memory>,
         bytes: usize,
         needed_bytes: usize,
-    ) -> Option<Held> {
-        let spare_bytes = self.plan().spare_bytes;
+    ) -> Result<Held, NoRoom> {
         let mut held = Held::none(self, Account::Requests);
-        (needed_bytes <= spare_bytes.saturating_sub(self.imminent_bytes())).then(|| {
-            held.resize(bytes);
-            held
-        })
+        if needed_bytes > self.plan().spare_bytes.saturating_sub(self.imminent_bytes()) {
+            return Err(held.refusal(needed_bytes, Instant::now()));
+        }
+        held.resize(bytes);
+        Ok(held)
     }
 
     /// Waits for room. Cancel-safe.

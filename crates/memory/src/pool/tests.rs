@@ -452,7 +452,7 @@ async fn readers_are_blamed_only_if_their_replies_are_in_the_way() {
 #[tokio::test]
 async fn further_copies_wait_for_what_others_are_about_to_allocate_and_for_nothing_else() {
     let memory = memory();
-    let may_copy = || memory.reserve_for_copies(100 * MB, 600 * MB).is_some();
+    let may_copy = || memory.reserve_for_copies(100 * MB, 600 * MB).is_ok();
     let mut search = at_once(&memory, 500);
     assert!(!may_copy());
     search.set_resident(200 * MB);

@@ -133,6 +133,7 @@ impl Held {
             spare = memory.plan().spare_bytes,
             accounts = ?Account::ALL.map(|(account, name)| (name, memory.held_bytes(account))),
             of_waiters = memory.waiting_bytes.load(Ordering::SeqCst),
+            imminent = memory.imminent_bytes(),
             "refused a reservation of memory"
         );
         NoRoom

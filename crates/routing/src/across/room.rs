@@ -94,7 +94,7 @@ impl Router {
         };
         let mut wait = MemoryWait::begin();
         loop {
-            if let Some(held) = self.shard.memory().reserve_for_copies(bytes, HUGE_COPIES * bytes) {
+            if let Ok(held) = self.shard.memory().reserve_for_copies(bytes, HUGE_COPIES * bytes) {
                 waits.note_memory(asked_at);
                 return Ok(Some((turn, held)));
             }

@@ -331,7 +331,8 @@ impl Searching {
 
     async fn ask_cursors(&self, request: PartRequest) -> search::Result<Vec<u8>> {
         // The page has a room of its own.
-        let client = ShardClient::new(&self.client.router, 0, None);
+        let mut client = ShardClient::new(&self.client.router, 0, None);
+        client.gives_way = self.client.gives_way;
         match client.execute_for_key(CURSORS_KEY, request).await {
             Reply::Bulk(page) => Ok(page.into_owned()),
             Reply::Error(text) => Err(Error::of_text(&text)),

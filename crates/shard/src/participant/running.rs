@@ -270,6 +270,7 @@ fn run_commands(
         } else if draft.effects_bytes() > STEP_BYTES_MAX {
             return Err(Status::TooLarge);
         } else if draft.effects_memory_bytes() + parts_bytes > spare_bytes {
+            tracing::debug!(target: "ringfort_memory", spare_bytes, "refused the effects of a transaction");
             return Err(Status::NoMemory);
         }
         ran.map_err(malformed)?;
