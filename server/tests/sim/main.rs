@@ -112,6 +112,14 @@ pub struct RunOptions {
     pub planted: Option<Planted>,
 }
 
+impl RunOptions {
+    /// Whether writes of some tens of bytes count as large.
+    fn stages_small_writes(&self) -> bool {
+        let is_staged = |planted| matches!(planted, Planted::Staging(_));
+        self.planted.map_or(self.seed % STAGING_EVERY == 2, is_staged)
+    }
+}
+
 /// The result of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
@@ -164,8 +172,7 @@ fn simulate(options: &RunOptions, dir: &std::path::Path) -> Report {
     } else if let Some(Planted::Liveness(flaw)) = options.planted {
         flaw.plant();
     }
-    let is_staged = |planted| matches!(planted, Planted::Staging(_));
-    if options.planted.map_or(options.seed % STAGING_EVERY == 2, is_staged) {
+    if options.stages_small_writes() {
         shard::stage_small_writes();
     }
     trace::begin(options.is_traced, || {

@@ -105,14 +105,15 @@ pub fn run(options: &RunOptions, dir: &Path) -> Report {
 }
 
 impl Run {
-    fn new(&RunOptions { seed, seconds, .. }: &RunOptions) -> Run {
+    fn new(options: &RunOptions) -> Run {
+        let &RunOptions { seed, seconds, .. } = options;
         let (kind, shape) =
             (KINDS[seed as usize % KINDS.len()], SHAPES[seed as usize % SHAPES.len()]);
         let (hosts, mut random) =
             (if shape == Shape::ThreeMachines { 3 } else { 6 }, Random::new(seed));
         let fault = Fault::new(kind, hosts, random.branch());
-        let (clients, probes) =
-            (Clients::of(hosts, true, seed, None), Probes::new(fault.commit_ms()));
+        let clients = Clients::of(hosts, true, seed, None);
+        let probes = Probes::new(fault.commit_ms(), options.stages_small_writes());
         // Only a single Redis promises to hide the failovers that a flapping link may still cause.
         let is_single_redis = kind == Kind::Flapping || random.percent(75);
         clients.set_single_redis(is_single_redis);

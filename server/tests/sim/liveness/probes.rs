@@ -25,6 +25,9 @@ const SLACK_MS: u64 = 150;
 const COMMITS: u64 = 6;
 /// The same across shards, where a batch takes up to seven steps, and waits for the one before it.
 const COMMITS_ACROSS: u64 = 17;
+/// Further commits for a large write, since a shard stages one at a time. Up to six probes and four other clients take
+/// turns. The parts of each and then its entry wait for the batch in flight, and have their own commit.
+const COMMITS_STAGED: u64 = 10 * 4;
 /// Between two commands of all clients together. Shards are then idle for longer than a lease at times.
 const PAUSE_MS: (u64, u64) = (10, 200);
 /// Longer than any run.
@@ -37,6 +40,8 @@ const WRITE_AND_PUBLISH: &str =
 pub struct Probes {
     /// See `Fault::commit_ms`.
     commit_ms: u64,
+    /// The script is a large write in this run. The other commands are too short for that.
+    is_script_staged: bool,
     pub messages: Messages,
     /// From then on, commands have to succeed in time.
     pub judged_from_ms: Cell<Option<u64>>,
@@ -68,8 +73,8 @@ struct Sent {
 }
 
 impl Probes {
-    pub fn new(commit_ms: u64) -> Rc<Probes> {
-        Rc::new(Probes { commit_ms, ..Probes::default() })
+    pub fn new(commit_ms: u64, is_script_staged: bool) -> Rc<Probes> {
+        Rc::new(Probes { commit_ms, is_script_staged, ..Probes::default() })
     }
 
     /// The bound of a command on one shard.
@@ -156,10 +161,11 @@ impl Probes {
                 (format!("GET on shard {shard}"), format!("GET {}", key(tag)))
             }
             Probe::Publish => ("PUBLISH".into(), format!("PUBLISH news {}", number())),
-            Probe::PublishInScript(shard, tag) => (
-                format!("a script that publishes on shard {shard}"),
-                format!("EVAL {WRITE_AND_PUBLISH} 1 {} {}", key(tag), number()),
-            ),
+            Probe::PublishInScript(shard, tag) => {
+                bound_ms += u64::from(self.is_script_staged) * COMMITS_STAGED * self.commit_ms;
+                let line = format!("EVAL {WRITE_AND_PUBLISH} 1 {} {}", key(tag), number());
+                (format!("a script that publishes on shard {shard}"), line)
+            }
             Probe::WriteAll => {
                 bound_ms = self.bound_across_ms();
                 // Other keys, since these stay locked for a while after the reply.
