@@ -26,6 +26,9 @@ const COPIES: usize = 3;
 /// The buffer of a long request grows by this factor, so that little of it is copied. Only what is filled is resident.
 const GROWTH: usize = 16;
 
+/// With TLS, one read appends up to two records, and grows a buffer that has no room for them.
+const DECRYPTED_BYTES_MAX: usize = 32 << 10;
+
 /// What the parser and the dispatcher need for each argument.
 const ARGUMENT_BYTES: usize = 48;
 
@@ -62,7 +65,8 @@ impl Connection {
             let missing = self.parser.wanted(GROWTH * len + READ_BYTES);
             copying(len, || self.input.reserve(missing + usual));
         }
-        self.stream.try_read_buf(&mut self.input)
+        let may_grow = self.input.capacity() - len < DECRYPTED_BYTES_MAX;
+        copying(if may_grow { len } else { 0 }, || self.stream.try_read_buf(&mut self.input))
     }
 
     /// Whether [`Connection::hold_input`] has anything to do.
