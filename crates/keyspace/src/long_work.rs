@@ -1,4 +1,5 @@
-//! Work that may take long: a command on a large key, or the wait for a slot that another thread reads.
+//! Work that may take long: a command on a large key or with many arguments, or the wait for a slot that another thread
+//! reads.
 //!
 //! The host is told before such work begins, so that the thread's other tasks can continue elsewhere.
 
@@ -67,10 +68,11 @@ impl Keyspace {
         let _ = self.long_work.0.set(Box::new(host));
     }
 
-    /// The bytes of the data on which the time of these commands depends.
+    /// The bytes of the data on which the time of these commands depends. Each argument counts as a visit.
     pub(crate) fn bytes_of_long(&self, calls: &[Call<'_>]) -> usize {
+        let bytes = |call| self.bytes_of(call).saturating_add(call.args.len() * VISIT_BYTES);
         match self.long_work.0.get() {
-            Some(_) => calls.iter().map(|call| self.bytes_of(call)).fold(0, usize::saturating_add),
+            Some(_) => calls.iter().map(bytes).fold(0, usize::saturating_add),
             None => 0,
         }
     }
@@ -142,13 +144,21 @@ mod tests {
         let members: Vec<String> = (0..20_000).map(|member| format!("member:{member}")).collect();
         let mut add: Vec<&[u8]> = vec![b"sadd", b"large"];
         add.extend(members.iter().map(String::as_bytes));
-        assert_eq!(write(&keyspace, &add), 0);
+        write(&keyspace, &add);
         assert_eq!(write(&keyspace, &[b"sadd", b"small", b"a"]), 0);
         assert_eq!(write(&keyspace, &[b"sunionstore", b"to", b"small"]), 0);
         assert_eq!(write(&keyspace, &[b"sunionstore", b"to", b"small", b"large"]), 1);
         assert_eq!(write(&keyspace, &[b"sadd", b"large", b"another"]), 0);
         assert_eq!(write(&keyspace, &[b"spop", b"large", b"10"]), 0);
         assert_eq!(write(&keyspace, &[b"spop", b"large", b"10000"]), 1);
+    }
+
+    #[test]
+    fn the_host_is_told_of_commands_with_many_short_arguments() {
+        let keyspace = Keyspace::new(1);
+        keyspace.run_long_work_by(count_long);
+        let mset = |pairs: usize| [&[&b"mset"[..]], &vec![&b"k"[..]; 2 * pairs][..]].concat();
+        assert_eq!([1_000, 3_000].map(|pairs| write(&keyspace, &mset(pairs))), [0, 1]);
     }
 
     #[test]
