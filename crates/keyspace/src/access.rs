@@ -11,6 +11,8 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use resp::Reply;
+
 use crate::access_data;
 use crate::budget::{self, Budget};
 use crate::hashing::next_random;
@@ -201,6 +203,14 @@ impl<'a> View<'a> {
     /// The string at `key`; counts as an access.
     pub(crate) fn string(&self, key: &[u8]) -> Result<Option<StoredString<'_>>, WrongType> {
         self.find(key).map(|found| found.string()).transpose()
+    }
+
+    /// The same as the reply of a write, which has to copy it before it changes the key.
+    pub(crate) fn copied_string(&self, key: &[u8]) -> Result<Reply<'static>, WrongType> {
+        let copy = |string: StoredString<'_>| {
+            self.keyspace.long_work.run(string.len(), || string.reply().into_owned())
+        };
+        Ok(self.string(key)?.map_or(Reply::Null, copy))
     }
 
     /// The collection at `key`; counts as an access.

@@ -162,6 +162,20 @@ mod tests {
     }
 
     #[test]
+    fn the_host_is_told_of_writes_that_return_a_long_string() {
+        let keyspace = Keyspace::new(1);
+        keyspace.run_long_work_by(count_long);
+        for line in ["getex k persist", "getset k v", "set k v get", "getdel k"] {
+            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            let told = [100, QUICK_BYTES].map(|len| {
+                write(&keyspace, &[b"set", b"k", &vec![b'x'; len]]);
+                write(&keyspace, &args)
+            });
+            assert_eq!(told, [0, 1], "{line}");
+        }
+    }
+
+    #[test]
     fn the_host_is_told_of_long_padding() {
         let keyspace = Keyspace::new(1);
         keyspace.run_long_work_by(count_long);

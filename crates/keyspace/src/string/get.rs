@@ -59,7 +59,8 @@ pub(super) const GETDEL: Command = Command {
 };
 
 fn getdel(txn: &mut Txn<'_>, args: Args<'_>) -> Reply<'static> {
-    let value = get(txn, args).into_owned();
+    let value = get(txn, args);
+    let value = txn.keyspace.long_work.run(value.size().copied_bytes, || value.into_owned());
     if !matches!(value, Reply::Null | Reply::Error(_)) {
         txn.remove(args[1]);
     }
@@ -95,10 +96,10 @@ pub(super) const GETEX: Command = Command {
 
 fn getex(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let ttl = read_options(&args[2..])?;
-    let value = match txn.string(args[1])? {
-        Some(value) => value.reply().into_owned(),
-        None => return Ok(Reply::Null),
-    };
+    let value = txn.copied_string(args[1])?;
+    if matches!(value, Reply::Null) {
+        return Ok(value);
+    }
     match ttl {
         TtlOption::None => {}
         TtlOption::Keyword => {

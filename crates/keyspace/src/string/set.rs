@@ -76,7 +76,7 @@ fn set(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let options = Options::read(&args[3..])?;
     let ttl = options.ttl(txn.now_ms(), "set")?;
     let before = match options.get {
-        true => txn.string(key)?.map_or(Reply::Null, |value| value.reply().into_owned()),
+        true => txn.copied_string(key)?,
         false => Reply::OK,
     };
     let allowed = match options.condition {
@@ -306,7 +306,7 @@ pub(super) const GETSET: Command = Command {
 };
 
 fn getset(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
-    let before = txn.string(args[1])?.map_or(Reply::Null, |value| value.reply().into_owned());
+    let before = txn.copied_string(args[1])?;
     txn.set(args[1], StringValue::encode(args[2]), Ttl::Clear);
     Ok(before)
 }

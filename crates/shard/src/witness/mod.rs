@@ -23,6 +23,7 @@ use proto::forward::testimony::Finding;
 use proto::forward::{Inquiry, Testimony};
 
 pub(crate) use self::saved::{INHERITANCE_BYTE, PinnedReplies, WITNESS_UNIT, inheritance};
+use crate::long_commands::copying;
 use crate::receipts::Verdict;
 use crate::request::{Outcome, Receipt, Replies, Request, Response, Seen, Segment};
 
@@ -104,19 +105,36 @@ pub(crate) fn outline(request: &Request) -> Vec<u8> {
 impl Witness {
     /// Notes that the entry at `index` has executed a request. `response` is `None` if its replies are lost.
     pub(crate) fn note(&self, subject: Subject, response: Option<&Response>, index: u64) {
+        let long = response.filter(|it| !it.out.is_in_one_buffer());
+        let copied = long.map(|it| self.copy_of_long(&it.out, subject));
         let mut memory = self.0.lock();
-        // The sender has released this one, or has given it up and used its lane again.
-        if memory.number_in_lane(subject) >= Some(subject.id.number) {
+        if memory.is_over(subject) {
             return;
         }
         if memory.last.len() >= LANES_MAX {
             memory.make_room(index);
         }
-        let fits = |response: &&Response| {
-            memory.reply_bytes_max.is_none_or(|max| response.out.len() <= max)
-        };
-        let replies = response.filter(fits).map(|it| (memory.copy_of(&it.out, subject), it.ends()));
+        let replies = response.filter(|it| memory.has_room_for(&it.out)).and_then(|it| {
+            let bytes = copied.unwrap_or_else(|| Some(Bytes::copy_from_slice(it.out.start())));
+            Some((bytes?, it.ends()))
+        });
+        if long.is_some() && replies.is_some() {
+            memory.last_long = (subject.id.boot, subject.lane);
+        }
         memory.keep(subject, Executed::new(subject, replies));
+    }
+
+    /// Equal long replies in a row share one copy, as those of the groups that one XADD serves. It is made without the
+    /// lock, which Raft's thread takes to measure the process. `None`: they are not kept.
+    #[cold]
+    fn copy_of_long(&self, replies: &Replies, subject: Subject) -> Option<Bytes> {
+        let memory = self.0.lock();
+        (!memory.is_over(subject) && memory.has_room_for(replies)).then_some(())?;
+        let earlier = memory.last.get(&memory.last_long).and_then(|last| last.replies.as_ref());
+        let earlier = earlier.map(|(bytes, _)| bytes.clone());
+        drop(memory);
+        let equal = earlier.filter(|bytes| copying(replies.len(), || replies.equals(bytes)));
+        Some(equal.unwrap_or_else(|| Box::<[u8]>::from(replies.joined()).into()))
     }
 
     /// The same on the leader, which has executed the request itself. Its answer may be lost, and all followers may
@@ -228,17 +246,13 @@ impl Memory {
         self.last.get(&(id.boot, lane)).map(|last| last.number)
     }
 
-    /// Equal long replies in a row share one copy, as those of the groups that one XADD serves.
-    fn copy_of(&mut self, replies: &Replies, subject: Subject) -> Bytes {
-        if replies.is_in_one_buffer() {
-            return Bytes::copy_from_slice(replies.start());
-        }
-        let earlier = self.last.get(&self.last_long).and_then(|last| last.replies.as_ref());
-        if let Some((earlier, _)) = earlier.filter(|(it, _)| replies.equals(it)) {
-            return earlier.clone();
-        }
-        self.last_long = (subject.id.boot, subject.lane);
-        Box::<[u8]>::from(replies.joined()).into()
+    /// Whether the sender has released a request, or has given it up and used its lane again.
+    fn is_over(&self, subject: Subject) -> bool {
+        self.number_in_lane(subject) >= Some(subject.id.number)
+    }
+
+    fn has_room_for(&self, replies: &Replies) -> bool {
+        self.reply_bytes_max.is_none_or(|max| replies.len() <= max)
     }
 
     /// Replaces the last request of a lane.
