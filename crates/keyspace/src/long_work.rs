@@ -194,7 +194,8 @@ mod tests {
             keyspace.read(&calls, 1, &mut |_| {});
             LONG.get() - before
         };
-        for key in 0..QUICK_BYTES / VISIT_BYTES {
+        // The two arguments count as visits too.
+        for key in 0..QUICK_BYTES / VISIT_BYTES - 2 {
             assert_eq!(keys(), 0);
             write(&keyspace, &[b"set", format!("key:{key}").as_bytes(), b"v"]);
         }
