@@ -60,8 +60,9 @@ fn a_replica_with_a_full_disk_is_rebuilt_on_a_spare() {
         machines.client(0).call(&["SET", "key", &value]);
         machines.process(1).log().contains("the replica has stopped")
     });
-    // Its restart may free a little, with which it would run for as long as nothing is written.
+    // Its restart may free a little. That is enough to overwrite one key for ever, since log files are reused.
     machines.wait_until(0, "the spare has it", |all| {
+        disk.fill();
         machines.client(0).call(&["SET", "key", &value]);
         counts(all, "shards") == [1, 0, 1, 1]
     });
