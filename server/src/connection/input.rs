@@ -169,9 +169,18 @@ impl Connection {
         if let Some(held) = &mut self.held {
             let copies = (COPIES - 1) * self.dispatch.segment.request.bytes();
             held.set_resident(copies + self.argument_bytes);
-            // One of them may block for ever.
-            held.end_loan();
+            match self.dispatch.segment.request.blocking() {
+                // It may do so for ever.
+                Some(_) => held.end_loan(),
+                None => held.note_loan_used(),
+            }
         }
+    }
+
+    /// Says that they have been executed. A later command of their pipeline may wait for ever.
+    #[inline]
+    pub(super) fn note_executed(&mut self) {
+        self.held.iter_mut().for_each(Held::end_loan);
     }
 
     /// Gives up the transaction that is being queued, and a large request that is arriving.

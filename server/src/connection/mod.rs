@@ -646,6 +646,7 @@ impl Connection {
         if segment.response.outcome != Outcome::Done {
             self.close_if_single_redis(why_unanswered(segment.response.outcome)).await?;
         }
+        self.note_executed();
         self.finished(segment, exec);
         Ok(())
     }

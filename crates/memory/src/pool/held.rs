@@ -121,7 +121,16 @@ impl Held {
         }
     }
 
-    /// Lets the next one borrow from the margin, since measurements now see most of this one.
+    /// Takes its loan out of what other accounts have to leave free, since measurements now see most of it. The next
+    /// one of its own account still waits: one loan after the other would get around the pool.
+    #[inline]
+    pub fn note_loan_used(&mut self) {
+        if self.has_loan {
+            self.line().loan_bytes.store(1, Ordering::SeqCst);
+        }
+    }
+
+    /// Lets the next one borrow from the margin.
     #[inline]
     pub fn end_loan(&mut self) {
         if std::mem::take(&mut self.has_loan) {
