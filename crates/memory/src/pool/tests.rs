@@ -183,6 +183,21 @@ async fn one_reservation_of_each_account_at_a_time_borrows_from_the_margin() {
 }
 
 #[tokio::test]
+async fn a_loan_that_is_used_holds_up_only_its_own_account() {
+    let memory = memory();
+    let _data = fill(&memory);
+    memory.set_limit(945 * MB);
+    let borrow = |account| memory.reserve(account, 10 * MB).now_or_never().and_then(Result::ok);
+    let others_may = || [Account::Requests, Account::Replies].map(|it| borrow(it).is_some());
+    let mut first = borrow(Account::Requests).expect("15 MB can be lent");
+    assert_eq!(others_may(), [false, false]);
+    first.note_loan_used();
+    assert_eq!(others_may(), [false, true]);
+    first.end_loan();
+    assert_eq!(others_may(), [true, true]);
+}
+
+#[tokio::test]
 async fn loans_leave_half_of_the_margin_and_do_not_add_to_unread_replies() {
     let memory = memory();
     let _data = fill(&memory);
