@@ -144,7 +144,7 @@ mod tests {
         let members: Vec<String> = (0..20_000).map(|member| format!("member:{member}")).collect();
         let mut add: Vec<&[u8]> = vec![b"sadd", b"large"];
         add.extend(members.iter().map(String::as_bytes));
-        write(&keyspace, &add);
+        assert_eq!(write(&keyspace, &add), 1, "it has many arguments");
         assert_eq!(write(&keyspace, &[b"sadd", b"small", b"a"]), 0);
         assert_eq!(write(&keyspace, &[b"sunionstore", b"to", b"small"]), 0);
         assert_eq!(write(&keyspace, &[b"sunionstore", b"to", b"small", b"large"]), 1);

@@ -126,6 +126,7 @@ impl Held {
     #[inline]
     pub fn note_loan_used(&mut self) {
         if self.has_loan {
+            // 0 would say that nobody has the loan.
             self.line().loan_bytes.store(1, Ordering::SeqCst);
         }
     }
