@@ -23,9 +23,6 @@ use crate::dispatch::Dispatch;
 /// A request is held as input or as a message, in its segment, and in the log's buffer.
 const COPIES: usize = 3;
 
-/// The buffer of a long request grows by this factor, so that little of it is copied. Only what is filled is resident.
-const GROWTH: usize = 16;
-
 /// With TLS, one read appends up to two records, and grows a buffer that has no room for them.
 const DECRYPTED_BYTES_MAX: usize = 32 << 10;
 
@@ -61,8 +58,9 @@ impl Connection {
         // The rest of a long value may just fit.
         let least = if len > FREE_ROOM_BYTES { self.parser.wanted(usual).max(1) } else { usual };
         if self.input.capacity() - len < least {
-            // A length that a client has announced is believed only step by step.
-            let missing = self.parser.wanted(GROWTH * len + READ_BYTES);
+            // The buffer grows only as far as it is reserved, whatever length the client has announced. Its empty part
+            // is resident too if the allocator has just got it back from another request.
+            let missing = self.parser.wanted((COPIES - 1) * len + READ_BYTES);
             copying(len, || self.input.reserve(missing + usual));
         }
         let may_grow = self.input.capacity() - len < DECRYPTED_BYTES_MAX;

@@ -75,6 +75,30 @@ fn half_read_requests_that_have_filled_the_memory_are_all_answered() {
     }
 }
 
+#[test]
+#[ignore = "cargo xtask test"]
+fn half_read_requests_take_no_more_than_is_reserved_for_them() {
+    const BEGUN: usize = 24;
+    let (node, echo) = (Standalone::start(&["fsync=no"]), encoded(&["ECHO", &"x".repeat(16 * MB)]));
+    let mut whole = node.client();
+    let before = node.process.resident_bytes() as usize;
+    // The buffer of each gets the memory that a whole request has just freed.
+    let begin = |count| {
+        whole.send(&echo).expect("it is open");
+        assert_eq!(whole.reply().unwrap().text().len(), 16 * MB);
+        let mut client = node.client();
+        client.send(&echo[..MB * 3 / 2]).expect("it is open");
+        wait::until_true("the first part to be read", LIMIT, || {
+            info(&mut whole, "mem_clients_normal") >= count * MB * 3 / 2
+        });
+        client
+    };
+    let _begun: Vec<Client> = (1..=BEGUN).map(begin).collect();
+    wait::until_true("the process to return the rest", LIMIT, || {
+        node.process.resident_bytes() as usize <= before + BEGUN * 5 * MB + 30 * MB
+    });
+}
+
 /// Their list has 700 KB.
 fn named_clients(node: &Standalone) -> Vec<Client> {
     let (mut clients, name): (Vec<Client>, _) =
