@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::NoRoom;
+use super::queue::Ticket;
 use super::rules::{Class, SMALL_BYTES_MAX};
 use crate::{Account, Memory};
 
@@ -20,6 +21,8 @@ pub struct Held {
     pub(super) overdraft: Option<Class>,
     /// It has the one loan of its account.
     pub(super) has_loan: bool,
+    /// It has had to wait since it last shrank.
+    pub(super) ticket: Option<Ticket>,
     /// So much of a reservation is known to be allocated.
     resident_bytes: usize,
     is_buffer: bool,
@@ -35,6 +38,7 @@ impl Held {
             expected_bytes: 0,
             overdraft: None,
             has_loan: false,
+            ticket: None,
             resident_bytes: 0,
             is_buffer: false,
         }
@@ -115,6 +119,7 @@ impl Held {
                 self.end_overdraft();
             }
             self.end_loan();
+            self.ticket = None;
             self.memory.pool(self.account).note_release();
         } else if memory.all_held_bytes() > memory.measure_at_bytes.load(Ordering::Relaxed) {
             memory.measure();

@@ -4,9 +4,11 @@
 //! |---|---|
 //! | the guard of a reservation or a charge | `held` |
 //! | when a reservation is granted | `rules` |
-//! | the order of those that wait, and when one is refused | `waiting` |
+//! | the order of those that wait | `queue` |
+//! | how they wait, and when one is refused | `waiting` |
 
 mod held;
+mod queue;
 mod rules;
 mod waiting;
 
@@ -14,10 +16,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 pub use self::held::Held;
+use self::queue::Queue;
 use self::rules::Class;
 pub use self::rules::SMALL_BYTES_MAX;
 use self::waiting::RECHECK_INTERVAL;
@@ -55,6 +58,8 @@ pub(crate) struct Pool {
     /// What each of its accounts may take of the [margin](crate::margin).
     margin_bytes: AtomicUsize,
     waiters: AtomicUsize,
+    /// The next [ticket](queue::Ticket).
+    tickets: AtomicUsize,
     /// Those of them who are first in their queues, and have run out of patience.
     starved: AtomicUsize,
     /// Those of the starved who have long been waiting only for replies to be read.
@@ -65,6 +70,10 @@ pub(crate) struct Pool {
     ended_overdrafts: AtomicUsize,
     /// The last refusal of [`Memory::reserve_now`], and its time.
     claim: parking_lot::Mutex<Option<(usize, Instant)>>,
+    /// How many of the waiters are [long requests](Held::is_long_request).
+    long_requests: AtomicUsize,
+    /// Those that are first in their queues, and lack only the large overdraft.
+    candidates: Queue,
     released: Notify,
 }
 
@@ -119,8 +128,8 @@ impl Pool {
 #[derive(Default)]
 pub(crate) struct Line {
     /// Indexed by a reservation's [`Class`], by whether it is a lesser one of that, and by whether it grows. Only the
-    /// holder of one asks for room.
-    queues: [[[Mutex<()>; 2]; 2]; Class::COUNT],
+    /// first in each asks for room.
+    queues: [[[Queue; 2]; 2]; Class::COUNT],
     /// The size of its one reservation that borrows from the [margin](crate::margin); 0: none does.
     loan_bytes: AtomicUsize,
     /// Its part of the large overdrafts of its pool.

@@ -7,6 +7,8 @@
 //!    and without this they would fill the pool with their first halves and wait for each other for ever.
 //! 4. It is starved, and the process has more memory than it was advised to.
 //! 5. [`Held::borrows`]: it has a moderate size, and gets its account's one loan from the margin.
+//!
+//! While several long requests wait, the third rule [comes first](Held::take_turn) for them.
 
 use std::sync::atomic::Ordering;
 
@@ -54,6 +56,8 @@ pub(super) struct Waited {
     pub(super) is_starved: bool,
     /// So long without any progress that it has to be granted or refused now.
     pub(super) is_overdue: bool,
+    /// A request in another queue has waited longer for the large overdraft.
+    pub(super) is_behind: bool,
 }
 
 impl Held {
@@ -86,6 +90,35 @@ impl Held {
             all if is_known && all <= self.pool().size() / MEDIUM_ONE_IN => Class::Medium,
             _ => Class::Large,
         }
+    }
+
+    /// Whether it is a request that may have to wait for each of many steps.
+    pub(super) fn is_long_request(&self, class: Class) -> bool {
+        self.account == Account::Requests && class != Class::Small
+    }
+
+    /// Whether it is one, and could grow to so many bytes with the large overdraft.
+    pub(super) fn is_candidate(&self, bytes: usize, class: Class, plan: &Plan) -> bool {
+        let (more, free) = (bytes - self.bytes, self.free_bytes(plan));
+        self.is_long_request(class) && more <= free && self.leaves_claim(more, free)
+    }
+
+    /// Grows with an overdraft if it is one of several long requests that wait, and returns whether it has. With room
+    /// for one step, it would be reading while the others fill the pool again and the last of them gets the overdraft.
+    pub(super) fn take_turn(
+        &mut self,
+        bytes: usize,
+        class: Class,
+        plan: &Plan,
+        waited: Waited,
+    ) -> bool {
+        let is_granted = self.is_long_request(class)
+            && self.pool().long_requests.load(Ordering::SeqCst) > 1
+            && self.overdraws(bytes - self.bytes, class, self.free_bytes(plan), waited);
+        if is_granted {
+            self.resize(bytes);
+        }
+        is_granted
     }
 
     /// Grows by the first two rules, and returns whether it has.
@@ -244,9 +277,7 @@ impl Held {
                     && (class == Class::Medium || unread <= pool.size() / UNREAD_ONE_IN)
             }
         };
-        // A request of another node that was just refused cannot wait here, and is sent again. One that has much
-        // already must go on, or that claim would wait for it.
-        let leaves_claim = self.bytes > SMALL_BYTES_MAX || more + pool.claimed_bytes() <= free;
+        let is_next = !waited.is_behind && self.leaves_claim(more, free);
         // A request keeps its memory until it has its replies, so those must not wait for requests.
         let is_overdrawn_by =
             |account: Account| memory.lines[account as usize].overdrafts.load(Ordering::SeqCst) > 0;
@@ -256,8 +287,14 @@ impl Held {
             && is_overdrawn_by(Account::Requests)
             && !is_overdrawn_by(Account::Replies);
         self.take_overdraft(Class::Large, |count| {
-            may_begin && ((count == 0 && leaves_claim) || passes_requests || waited.is_overdue)
+            may_begin && ((count == 0 && is_next) || passes_requests || waited.is_overdue)
         })
+    }
+
+    /// A request of another node that was just refused cannot wait here, and is sent again. One that has much already
+    /// must go on, or that claim would wait for it.
+    fn leaves_claim(&self, more: usize, free: usize) -> bool {
+        self.bytes > SMALL_BYTES_MAX || more + self.pool().claimed_bytes() <= free
     }
 
     /// Returns whether it has at least such an overdraft, or `may_join` so many others in place of its smaller one.

@@ -51,6 +51,84 @@ async fn one_request_at_a_time_exceeds_the_pool_and_small_ones_pass() {
 }
 
 #[tokio::test]
+async fn a_request_keeps_its_place_from_one_step_to_the_next() {
+    let memory = memory();
+    let reserve = |mb| memory.reserve(Account::Requests, mb * MB).now_or_never().unwrap().unwrap();
+    let (mut within, mut earlier, mut later) = (reserve(440), reserve(20), reserve(20));
+    let overdraft = reserve(100);
+    let mut later_step = Box::pin(later.grow(200 * MB));
+    {
+        let mut step = pin!(earlier.grow(30 * MB));
+        assert!(poll!(&mut step).is_pending() && poll!(&mut later_step).is_pending());
+        within.resize(330 * MB);
+        step.await.unwrap();
+    }
+    assert!(poll!(&mut later_step).is_pending(), "it is the first now, and the pool is full");
+    {
+        let mut step = pin!(earlier.grow(200 * MB));
+        assert!(poll!(&mut step).is_pending());
+        drop(overdraft);
+        assert!(poll!(&mut later_step).is_pending(), "the overdraft is for the earlier one");
+        step.await.unwrap();
+    }
+    earlier.resize(0);
+    earlier.resize(30 * MB);
+    let mut next_request = pin!(earlier.grow(200 * MB));
+    assert!(poll!(&mut next_request).is_pending(), "that has a new place");
+    later_step.await.unwrap();
+}
+
+#[tokio::test]
+async fn long_requests_that_arrive_step_by_step_end_in_their_order() {
+    const REQUESTS: usize = 12;
+    let (memory, ended) = (memory(), parking_lot::Mutex::new(Vec::new()));
+    let reserve = |mb| memory.reserve(Account::Requests, mb * MB).now_or_never().unwrap().unwrap();
+    // Those that have begun wait in another queue than the new ones.
+    let begun: Vec<Held> = (0..REQUESTS).map(|index| reserve(index % 2 * 5)).collect();
+    let (_within, overdraft) = (reserve(440), reserve(100));
+    let arrive = async |(index, mut held): (usize, Held)| {
+        held.expect(100 * MB);
+        for mb in (20..=100).step_by(10) {
+            held.grow(mb * MB).await.unwrap();
+            tokio::task::yield_now().await;
+        }
+        ended.lock().push(index);
+    };
+    let mut all = pin!(futures::future::join_all(begun.into_iter().enumerate().map(arrive)));
+    assert!(poll!(&mut all).is_pending());
+    drop(overdraft);
+    all.await;
+    assert_eq!(*ended.lock(), Vec::from_iter(0..REQUESTS));
+}
+
+#[tokio::test]
+async fn the_overdraft_is_for_the_first_waiter_even_if_the_pool_has_room_for_its_next_step() {
+    let memory = memory();
+    let reserve = |mb| memory.reserve(Account::Requests, mb * MB).now_or_never().unwrap().unwrap();
+    let (mut earlier, mut later) = (reserve(20), reserve(20));
+    let (_within, overdraft) = (reserve(420), reserve(100));
+    let mut later_step = pin!(later.grow(40 * MB));
+    let mut step = pin!(earlier.grow(40 * MB));
+    assert!(poll!(&mut step).is_pending() && poll!(&mut later_step).is_pending());
+    drop(overdraft);
+    step.await.unwrap();
+    assert!(poll!(&mut later_step).is_pending());
+}
+
+#[tokio::test]
+async fn a_new_request_does_not_take_the_overdraft_from_one_that_has_begun() {
+    let memory = memory();
+    let reserve = |mb| memory.reserve(Account::Requests, mb * MB).now_or_never().unwrap().unwrap();
+    let (mut begun, _within, overdraft) = (reserve(20), reserve(460), reserve(100));
+    let mut step = pin!(begun.grow(40 * MB));
+    let mut new = pin!(memory.reserve(Account::Requests, 20 * MB));
+    assert!(poll!(&mut step).is_pending() && poll!(&mut new).is_pending());
+    drop(overdraft);
+    assert!(poll!(&mut new).is_pending());
+    assert_eq!(poll!(&mut step), std::task::Poll::Ready(Ok(())));
+}
+
+#[tokio::test]
 async fn a_waiter_is_not_refused_for_a_long_overdraft_while_the_process_has_the_memory() {
     let memory = memory();
     let overdraft = at_once(&memory, 500);

@@ -1,4 +1,4 @@
-//! Waiting for a reservation, in the order of arrival among those of a similar size.
+//! Waiting for a reservation, in a [queue](super::queue) with those of a similar size.
 //!
 //! It is refused if it could never fit, if only others that wait have the memory it needs, or if the accounts have
 //! stood still for [`SILENCE_MAX`] and the process does not have the memory. If the process is just larger than usual,
@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
+use super::queue::{Place, Ticket};
 use super::rules::{Class, SMALL_BYTES_MAX, Waited};
 use super::{Counted, Held, NoRoom, PATIENCE, Pool};
 use crate::{Account, Plan};
@@ -66,14 +67,22 @@ impl Held {
         let (_waits, arrived_at) = (Counted::on(&pool.waiters), Instant::now());
         let _keeps = Counted::as_many(&memory.waiting_bytes, self.bytes);
         let _pauses = Counted::as_many(&memory.imminent_bytes, self.imminent().wrapping_neg());
+        let _is_long = Counted::as_many(&pool.long_requests, self.is_long_request(class).into());
         let grows = self.bytes > if is_small { 0 } else { SMALL_BYTES_MAX };
         let queues = &memory.lines[self.account as usize].queues[class as usize];
         let queue = &queues[usize::from(self.is_lesser(bytes, class))][usize::from(grows)];
-        let _first = match self.overdraft >= Some(class) || self.has_loan {
-            true => None,
-            false => Some(queue.lock().await),
-        };
-        self.wait_as_first(bytes, class, if is_small { arrived_at } else { Instant::now() }).await
+        let ticket = self.ticket();
+        let place = (self.overdraft < Some(class) && !self.has_loan).then(|| queue.enter(ticket));
+        if let Some(place) = &place {
+            place.become_first().await;
+        }
+        let since = if is_small { arrived_at } else { Instant::now() };
+        self.wait_as_first(bytes, class, place.as_ref(), since).await
+    }
+
+    fn ticket(&mut self) -> Ticket {
+        let tickets = &self.memory.pool(self.account).tickets;
+        *self.ticket.get_or_insert_with(|| tickets.fetch_add(1, Ordering::Relaxed))
     }
 
     /// The rest of that wait, which counts as having lasted `since` then.
@@ -81,20 +90,37 @@ impl Held {
         &mut self,
         bytes: usize,
         class: Class,
+        place: Option<&Place<'_>>,
         since: Instant,
     ) -> Result<(), NoRoom> {
         let memory = self.memory.clone();
         let (pool, mut progress) = (memory.pool(self.account), Progress::new());
         // The last times at which it could have fitted, and at which more than unread replies were in its way.
         let (mut hopeful_at, mut other_cause_at) = (since, Instant::now());
+        let mut candidacy = None;
         loop {
+            if let Some(place) = place.filter(|place| !place.is_first()) {
+                // An earlier request takes its next step.
+                let passed_at = Instant::now();
+                candidacy = None;
+                place.become_first().await;
+                hopeful_at += passed_at.elapsed();
+                other_cause_at += passed_at.elapsed();
+            }
             let (released, plan) = (pool.released.notified(), memory.plan());
             let silence = progress.silence(memory.all_held_bytes(), pool);
+            candidacy = self
+                .is_candidate(bytes, class, &plan)
+                .then(|| candidacy.unwrap_or_else(|| pool.candidates.enter(self.ticket())));
             let waited = Waited {
                 is_starved: since.elapsed() >= PATIENCE,
                 is_overdue: silence >= self.silence_max(bytes, &plan),
+                is_behind: candidacy.as_ref().is_some_and(|place| !place.is_first()),
             };
-            if self.take_room(bytes, class) || self.take_beyond(bytes, class, &plan, waited) {
+            if self.take_turn(bytes, class, &plan, waited)
+                || self.take_room(bytes, class)
+                || self.take_beyond(bytes, class, &plan, waited)
+            {
                 return Ok(());
             }
             let missing = self.missing_bytes(bytes, &plan);
