@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::load::{Load, MB, VALUES, words};
 use crate::machines::PASSWORD;
@@ -495,16 +495,25 @@ fn large_searches(load: &Load) {
 }
 
 fn cursors(load: &Load) {
+    /// A cursor that is idle for longer ends by itself, as it may in a mix on a busy host.
+    const IDLE_MAX: Duration = Duration::from_secs(300);
     let (mut client, mut open) = (load.ports.connect(0), Vec::new());
     for _ in 0..12 {
+        let asked_at = Instant::now();
         client.send(&words("FT.AGGREGATE documents * LOAD 1 @body WITHCURSOR COUNT 1"));
         let reply = client.summary();
         match reply.error {
-            None => open.push(reply.last_integer),
+            None => open.push((reply.last_integer, asked_at)),
             Some(error) => assert!(error.contains("cursors"), "{error}"),
         }
     }
-    open.iter().for_each(|id| drop(client.call(&words(&format!("FT.CURSOR DEL documents {id}")))));
+    for (id, asked_at) in open {
+        client.send(&words(&format!("FT.CURSOR DEL documents {id}")));
+        if let Some(error) = client.summary().error {
+            let age = asked_at.elapsed();
+            assert!(error == "Cursor does not exist" && age >= IDLE_MAX, "{error} after {age:?}");
+        }
+    }
 }
 
 fn slow_searches(load: &Load) {
