@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use keyspace::command::Flags;
+use keyspace::command::{Flags, lookup};
 use keyspace::{Args, Command, LATER_SEARCH, QuickSearch};
 use metrics::Meter;
 use resp::Reply;
@@ -18,6 +18,9 @@ use crate::session::{Queued, QueuedRun};
 
 /// Longer arguments take too long to read for a thread that serves other clients.
 const QUICK_BYTES_MAX: usize = 256 << 10;
+
+/// A queued search waits for its index unless one of so many commands before it has.
+const COMPARED_COMMANDS_MAX: usize = 16;
 
 impl Dispatch {
     /// Everything before it has been executed.
@@ -49,6 +52,43 @@ impl Dispatch {
             gathered
         };
         Action::Gather(answer.boxed())
+    }
+
+    /// Replies to a search that was just queued when all shards have built its index, or have failed to. The transaction
+    /// would hold up their writes while it waited for that. A search outside of it holds up nobody.
+    pub(super) fn reply_once_built(&mut self, args: Args<'_>, reply: Reply<'static>) -> Action {
+        let Some(db) = self.database_of_new_query(args) else { return self.reply(&reply) };
+        let command = lookup(&counting(args[1])).expect("FT.SEARCH is in the table");
+        if db == self.session.db && self.search_here(command, &counting(args[1])).is_some() {
+            return self.reply(&reply);
+        }
+        let (node, searcher, index) =
+            (self.node.clone(), self.searcher(command, db, Moment::Now), args[1].to_vec());
+        let answer = async move {
+            // An error is left to the transaction's own search.
+            let gathered =
+                multi_shard::search(&node.router, searcher, command, &counting(&index)).await;
+            Gathered { reply, ..gathered }
+        };
+        Action::Gather(answer.boxed())
+    }
+
+    /// The database of the command that was just queued, if it is a query and its index was not just waited for.
+    fn database_of_new_query(&self, args: Args<'_>) -> Option<u8> {
+        let multi = self.session.multi.as_ref().filter(|multi| !multi.refused)?;
+        let ((last, earlier), index) = (multi.queued.split_last()?, args.get(1)?);
+        let is_query = |args: Args<'_>| {
+            // Only queries are long.
+            args.iter().map(|arg| arg.len()).sum::<usize>() > QUICK_BYTES_MAX
+                || Request::parse(args)
+                    .is_ok_and(|it| it.index().is_some() && !it.accepts_unfinished())
+        };
+        let has_waited = |it: &Queued| {
+            (it.searches() && it.db == last.db && it.args.get(1).is_some_and(|name| name == index))
+                && is_query(&it.args.iter().map(Vec::as_slice).collect::<Vec<_>>())
+        };
+        let is_new = || !earlier.iter().rev().take(COMPARED_COMMANDS_MAX).any(has_waited);
+        (index.len() <= QUICK_BYTES_MAX && is_query(args) && is_new()).then_some(last.db)
     }
 
     /// Runs a search of a transaction that has ended, if that is what its reply asks for.
@@ -97,6 +137,11 @@ impl Dispatch {
             may_read: &|prefix| self.session.user.covers(spec, prefix, false),
         })
     }
+}
+
+/// The cheapest search of an index.
+fn counting(index: &[u8]) -> [&[u8]; 6] {
+    [b"ft.search", index, b"*", b"LIMIT", b"0", b"0"]
 }
 
 /// Counts a command with its reply of about so many bytes, and tells FT.HYBRID's reply how long that took.

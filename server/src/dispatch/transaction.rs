@@ -29,6 +29,9 @@ impl Dispatch {
                 return self.refuse(Reply::error("ERR Command not allowed inside a transaction"));
             }
         };
+        if run.searches() && !self.segment.request.is_empty() {
+            return Action::Flush;
+        }
         let (db, argument_bytes) = (self.session.db, self.argument_bytes(row, target, args));
         let multi = self.session.multi.as_mut().expect("the caller checked");
         multi.argument_bytes += argument_bytes;
@@ -38,7 +41,7 @@ impl Dispatch {
         }
         let queued = i32::try_from(multi.queued.len()).unwrap_or(i32::MAX);
         self.session.client.note_queued(queued);
-        self.reply(&QUEUED)
+        if run.searches() { self.reply_once_built(args, QUEUED) } else { self.reply(&QUEUED) }
     }
 
     /// Runs MULTI, DISCARD, WATCH or EXEC.

@@ -37,8 +37,7 @@ impl Queued {
 
     /// Whether it is a search, which may be left to the connection if it is slow.
     pub fn searches(&self) -> bool {
-        let is_search = |spec: &Spec| spec.group == Group::Search && !spec.flags.has(Flags::WRITE);
-        matches!(self.run, QueuedRun::Data(command) if is_search(&command.spec))
+        self.run.searches()
     }
 
     /// Whether it is PUBLISH or SPUBLISH.
@@ -61,6 +60,14 @@ pub enum QueuedRun {
     Server(&'static Spec),
     /// A command that its user may no longer send; the error.
     Denied(&'static str),
+}
+
+impl QueuedRun {
+    /// Whether it is a command of search that only reads.
+    pub fn searches(self) -> bool {
+        let is_search = |spec: &Spec| spec.group == Group::Search && !spec.flags.has(Flags::WRITE);
+        matches!(self, QueuedRun::Data(command) if is_search(&command.spec))
+    }
 }
 
 /// The state between MULTI and EXEC.

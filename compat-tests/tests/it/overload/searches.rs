@@ -153,6 +153,24 @@ fn a_slow_search_in_a_transaction_sees_its_moment_and_holds_no_write() {
 }
 
 #[test]
+fn a_search_in_a_transaction_waits_for_its_index_before_it_holds_writes() {
+    const KEYS: i64 = 200;
+    let node = Standalone::start(&[]);
+    let mut client = node.client();
+    for key in 0..KEYS {
+        let text = String::from_iter((0..1_000).map(|word| format!("w{key}x{word} ")));
+        client.call(&["HSET", &format!("d:{key}"), "t", &text]);
+    }
+    client.call(&words("FT.CREATE i PREFIX 1 d: SCHEMA t TEXT"));
+    client.call(&["MULTI"]);
+    assert_eq!(client.call(&words("FT.SEARCH i * LIMIT 0 0")).text(), "QUEUED");
+    let info = node.client().call(&["FT.INFO", "i"]);
+    let indexed = info.items().chunks(2).find(|it| it[0].text() == "num_docs").unwrap();
+    assert_eq!(indexed[1].integer(), KEYS);
+    assert_eq!(client.call(&["EXEC"]).items()[0].items()[0].integer(), KEYS);
+}
+
+#[test]
 fn searches_end_when_their_clients_have_left() {
     let node = Standalone::start(&[]);
     let mut client = node.client();
