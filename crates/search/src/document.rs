@@ -8,10 +8,17 @@ use crate::arguments::double;
 use crate::budget::Budget;
 use crate::error::shown;
 use crate::geo::Point;
+use crate::index::Growth;
 use crate::record::{Datum, Record};
 use crate::schema::{Definition, Field, FieldKind, KeyType};
 use crate::text::lower;
 use crate::value::{Row, Value};
+
+/// The values of a record with more bytes are counted before they are selected.
+const UNCOUNTED_BYTES_MAX: usize = 256 << 10;
+
+/// What a selected value takes: itself, and its place in a [`Content`].
+const DATUM_BYTES: usize = size_of::<Datum<'_>>() + size_of::<Cow<'_, [u8]>>();
 
 /// See the module's documentation.
 pub(crate) struct Document<'r> {
@@ -20,10 +27,11 @@ pub(crate) struct Document<'r> {
     pub(crate) score: f64,
 }
 
-/// The values of one field. Only JSON gives a field several, except for tags.
+/// The values of one field. Only JSON gives a field several.
 pub(crate) enum Content<'r> {
     Texts(Vec<Cow<'r, [u8]>>),
-    Tags(Vec<Vec<u8>>),
+    /// Not yet split: see [`tags`].
+    Tags(Vec<Cow<'r, [u8]>>),
     Numbers(Vec<f64>),
     Points(Vec<Point>),
     Vectors(Vec<Cow<'r, [u8]>>),
@@ -33,39 +41,80 @@ pub(crate) enum Content<'r> {
 pub(crate) type Failure = String;
 
 impl<'r> Document<'r> {
-    /// `None`: the index's FILTER leaves the record out.
+    /// `None`: the index's FILTER leaves the record out, or `growth` has refused.
     pub(crate) fn of(
         definition: &Definition,
         key: &[u8],
         record: &'r dyn Record,
+        growth: &mut Growth<'_>,
     ) -> Result<Option<Document<'r>>, Failure> {
-        if !passes_filter(definition, key, record) {
+        let mut first = |path: &[u8]| first_of(&select(record, path, growth).unwrap_or_default());
+        if !passes_filter(definition, key, &mut first) {
             return Ok(None);
         }
+        let given = definition.score_field.as_ref().and_then(|path| first(path).as_number());
         let mut fields = Vec::with_capacity(definition.fields.len());
         for (position, field) in definition.fields.iter().enumerate() {
-            let data = record.select(&field.path);
+            let Some(data) = select(record, &field.path, growth) else { return Ok(None) };
             if !data.is_empty() {
                 fields.push((position, content(field, data, definition.key_type)?));
             }
         }
-        let given =
-            definition.score_field.as_ref().and_then(|path| first(record, path).as_number());
         let score = given.filter(|score| score.is_finite()).unwrap_or(definition.score);
         Ok(Some(Document { fields, score }))
     }
 }
 
-fn first(record: &dyn Record, path: &[u8]) -> Value {
-    record.select(path).first().and_then(Value::of_datum).unwrap_or_default()
+/// Whether [`Document::of`] makes a document of a record. It keeps the values of only one field at a time.
+pub(crate) fn is_admitted(definition: &Definition, key: &[u8], record: &dyn Record) -> bool {
+    let is_valid = |field: &Field| {
+        let data = record.select(&field.path);
+        data.is_empty() || content(field, data, definition.key_type).is_ok()
+    };
+    passes_filter(definition, key, &mut |path| first_of(&record.select(path)))
+        && definition.fields.iter().all(is_valid)
 }
 
-fn passes_filter(definition: &Definition, key: &[u8], record: &dyn Record) -> bool {
+/// The tags in one value of a field. A JSON string is one tag as it is, unless the field has a separator.
+pub(crate) fn tags<'v>(field: &'v Field, value: &'v [u8]) -> impl Iterator<Item = Cow<'v, [u8]>> {
+    let FieldKind::Tag { separator, is_case_sensitive } = field.kind else {
+        unreachable!("only a field of tags has tags");
+    };
+    let trim = move |tag| if separator.is_some() { <[u8]>::trim_ascii(tag) } else { tag };
+    let all = value.split(move |byte| Some(*byte) == separator).map(trim);
+    let kept = all.filter(|tag| !tag.is_empty() || field.indexes_empty);
+    kept.map(move |tag| if is_case_sensitive { tag.into() } else { lower(tag) })
+}
+
+/// The values at a path, unless `growth` refuses their memory.
+fn select<'r>(
+    record: &'r dyn Record,
+    path: &[u8],
+    growth: &mut Growth<'_>,
+) -> Option<Vec<Datum<'r>>> {
+    if record.bytes() > UNCOUNTED_BYTES_MAX {
+        return growth.take(record.count(path) * DATUM_BYTES).map(|()| record.select(path));
+    }
+    let data = record.select(path);
+    let count = |datum: &Datum<'_>| if let Datum::Array(items) = datum { items.len() } else { 1 };
+    growth.take(data.iter().map(count).sum::<usize>() * DATUM_BYTES).map(|()| data)
+}
+
+fn first_of(data: &[Datum<'_>]) -> Value {
+    data.first().and_then(Value::of_datum).unwrap_or_default()
+}
+
+/// `first` returns the first value at a path of the record.
+fn passes_filter(
+    definition: &Definition,
+    key: &[u8],
+    first: &mut dyn FnMut(&[u8]) -> Value,
+) -> bool {
     let Some((filter, _)) = &definition.filter else { return true };
     let mut row = Row::default();
     for name in filter.properties() {
         let path = definition.field(name).map_or(name, |(_, field)| &field.path);
-        let value = if **name == *b"__key" { Value::text(key) } else { first(record, path) };
+        let value = if **name == *b"__key" { Value::text(key) } else { first(path) };
         row.set(name, value);
     }
     filter.evaluate(&row, &Budget::counted()).is_ok_and(|value| value.is_true())
@@ -86,24 +135,12 @@ fn content<'r>(
         FieldKind::Text { .. } => {
             Content::Texts(scalars(data).map(text).collect::<Result<_, _>>()?)
         }
-        FieldKind::Tag { separator, is_case_sensitive } => {
-            let mut tags = Vec::new();
-            for datum in scalars(data) {
-                let value = match datum {
-                    Datum::Bool(is_true) => is_true.to_string().into_bytes().into(),
-                    other => text(other)?,
-                };
-                // A JSON string is one tag as it is, unless the field has a separator.
-                let trim = |tag| if separator.is_some() { <[u8]>::trim_ascii(tag) } else { tag };
-                let all = value.split(|byte| Some(*byte) == *separator).map(trim);
-                let kept = all.filter(|tag| !tag.is_empty() || field.indexes_empty);
-                tags.extend(
-                    kept.map(
-                        |tag| if *is_case_sensitive { tag.to_vec() } else { lower(tag).into() },
-                    ),
-                );
-            }
-            Content::Tags(tags)
+        FieldKind::Tag { .. } => {
+            let value = |datum| match datum {
+                Datum::Bool(is_true) => Ok(is_true.to_string().into_bytes().into()),
+                other => text(other),
+            };
+            Content::Tags(scalars(data).map(value).collect::<Result<_, _>>()?)
         }
         FieldKind::Numeric => {
             let number = |datum: Datum<'_>| match datum {

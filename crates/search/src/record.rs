@@ -15,6 +15,11 @@ pub trait Record {
     /// The value of a hash's field, or the values at a JSON path.
     fn select(&self, path: &[u8]) -> Vec<Datum<'_>>;
 
+    /// About how many values [`Record::select`] returns, with the items of arrays. It copies none of them.
+    fn count(&self, _path: &[u8]) -> usize {
+        1
+    }
+
     /// The values at a JSON path as JSON text: an array of all of them, or only the first. `None`: there are none.
     fn print(&self, path: &[u8], all: bool) -> Option<Vec<u8>>;
 

@@ -90,6 +90,8 @@ impl ReplicaMemory {
             new_bytes: maxmemory
                 .map_or(fitting, |bytes| bytes.min(fitting))
                 .max(UNLIMITED_BYTES_MAX),
+            machine_bytes: of_machine,
+            is_full: plan.is_full(),
             evicts: evicts && of_setting.is_some_and(|bytes| bytes <= of_machine),
             cursors_bytes: plan.work_bytes.max(plan.clients_bytes_max),
         }

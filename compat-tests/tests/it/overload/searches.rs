@@ -171,6 +171,32 @@ fn a_search_in_a_transaction_waits_for_its_index_before_it_holds_writes() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
+fn the_index_of_one_key_does_not_take_a_process_beyond_its_memory() {
+    const LIMIT_MB: usize = 200;
+    let mut node = Standalone::start(&[&format!("memory-limit={LIMIT_MB}mb")]);
+    let (mut client, search) = (node.client(), words("FT.SEARCH i * LIMIT 0 0"));
+    client.call(&words("FT.CREATE i PREFIX 1 d: SCHEMA t TAG"));
+    client.call(&words("HSET d:small t one"));
+    let tags = String::from_iter((0..2_000_000).map(|tag| format!("{tag:x},")));
+    assert_eq!(client.call(&["HSET", "d:large", "t", &tags]).integer(), 1);
+    for _ in 0..2 {
+        let refusal = client.call(&search);
+        assert!(matches!(&refusal, Value::Error(text) if text.starts_with("OOM ")), "{refusal}");
+        let peak_bytes = node.process.peak_bytes() as usize;
+        assert!(peak_bytes < LIMIT_MB * MB, "it took {} MB", peak_bytes / MB);
+        node.process.kill();
+        node.start_again();
+        node.wait_until_ready();
+        client = node.client();
+    }
+    assert_eq!(client.call(&["DEL", "d:large"]).integer(), 1);
+    let found =
+        wait::until("the index", LIMIT, || Some(client.call(&search)).filter(|it| !it.is_error()));
+    assert_eq!(found.items()[0].integer(), 1);
+}
+
+#[test]
 fn searches_end_when_their_clients_have_left() {
     let node = Standalone::start(&[]);
     let mut client = node.client();

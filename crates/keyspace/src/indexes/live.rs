@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, MutexGuard};
 use search::{Definition, Error, Index, Record, SlotSet, Statistics, Store};
 
+use super::filling::{Filling, LargeKey};
 use super::notes::{BYPASSED_WEIGHT_MAX, Notes};
 use super::records::{Stored, is_of_type};
 use crate::keyspace::Keyspace;
@@ -32,6 +33,9 @@ const BYTES_PER_WEIGHT_MAX: usize = 128;
 /// The work of a step for a search on a thread for which others wait, and how long that waits for the index's lock.
 const QUICK_WEIGHT: usize = 64 << 10;
 const QUICK_WAIT: Duration = Duration::from_millis(2);
+
+/// The keys that such a step may index.
+const QUICK_BYTES_MAX: usize = 4 * QUICK_WEIGHT;
 
 /// How long other steps keep new queries out, so that those which run can end, and how often they look.
 const PINNED_WAIT: Duration = Duration::from_millis(20);
@@ -82,13 +86,20 @@ pub(super) struct Built {
     doubtful: Vec<Box<[u8]>>,
     /// Counts that work.
     pub(super) progress: u64,
-    /// If it did not fit: the size that it had reached, and that of the keys then.
-    failure: Option<(usize, usize)>,
+    failure: Option<Failure>,
     /// The index that did not fit, until the background task frees it. That takes seconds, for which writes and
     /// searches would wait if a step did it.
     failed: Option<Box<Built>>,
     /// Until a new index or another attempt is whole: the size of the keys when it began.
     began_beside: Option<usize>,
+}
+
+/// Why an index did not fit.
+struct Failure {
+    /// The size that it had reached, and that of the keys then.
+    had_bytes: usize,
+    stored_bytes: usize,
+    large_key: Option<LargeKey>,
 }
 
 /// Keys with their values; `None`: deleted.
@@ -266,7 +277,7 @@ impl LiveIndex {
             let pinned = |built: &Arc<Built>, later| Some(Pinned { built: built.clone(), later });
             if !self.needs_step(keyspace, &built) {
                 return pinned(&built, Vec::new());
-            } else if !may_wait && self.notes.lock().weight > QUICK_WEIGHT {
+            } else if !may_wait && !self.is_step_quick(keyspace, &built) {
                 return None;
             } else if let Some(own) = Arc::get_mut(&mut built) {
                 self.step(keyspace, own, if may_wait { STEP_WEIGHT } else { QUICK_WEIGHT });
@@ -281,7 +292,38 @@ impl LiveIndex {
     }
 
     fn needs_step(&self, keyspace: &Keyspace, built: &Built) -> bool {
-        !(self.notes.lock().is_empty() && built.is_whole()) || may_fit_now(keyspace, built)
+        !(self.notes.lock().is_empty() && built.is_whole()) || self.may_fit_now(keyspace, built)
+    }
+
+    /// Whether the next step meets no large key. The notes' weight has only the size that keys had before their writes.
+    fn is_step_quick(&self, keyspace: &Keyspace, built: &Built) -> bool {
+        if self.notes.lock().weight > QUICK_WEIGHT {
+            return false;
+        } else if keyspace.stored_bytes() <= QUICK_BYTES_MAX {
+            return true;
+        }
+        let is_small = |later: LaterKeys| {
+            later.iter().flat_map(|(_, it)| it).map(Packed::heap_bytes).sum::<usize>()
+                <= QUICK_BYTES_MAX
+        };
+        built.is_whole()
+            && !self.may_fit_now(keyspace, built)
+            && self.later_keys(keyspace).is_some_and(is_small)
+    }
+
+    /// Whether it has failed and is freed, and much has changed since.
+    fn may_fit_now(&self, keyspace: &Keyspace, built: &Built) -> bool {
+        let Some(Failure { had_bytes, stored_bytes, large_key }) =
+            built.failure.as_ref().filter(|_| built.failed.is_none())
+        else {
+            return false;
+        };
+        let has_shrunk = |before: usize, now: usize| now < before - before / CHANGE_ONE_IN;
+        let bytes_of = |key| self.value_now(keyspace, key).map_or(0, |it| it.heap_bytes());
+        let room = keyspace.indexes.limit().new_bytes.saturating_sub(keyspace.data_bytes());
+        room > had_bytes + had_bytes / CHANGE_ONE_IN + STEP_WEIGHT
+            || has_shrunk(*stored_bytes, keyspace.stored_bytes())
+            || large_key.as_ref().is_some_and(|(key, before)| has_shrunk(*before, bytes_of(key)))
     }
 
     /// The noted keys between two writes; `None`: they are too many, or whole slots.
@@ -292,12 +334,16 @@ impl LiveIndex {
         let keys: Vec<Box<[u8]>> = notes.changed.keys().cloned().collect();
         drop(notes);
         let with_value = |key: Box<[u8]>| {
-            let data = self.lock_slot(keyspace, slot_of(&key));
-            let packed = data.as_ref().and_then(|data| data.get(keyspace.hashed(&key)));
-            let packed = packed.filter(|it| is_of_type(it, &self.definition)).cloned();
+            let packed = self.value_now(keyspace, &key);
             (key, packed)
         };
         Some(keys.into_iter().map(with_value).collect())
+    }
+
+    /// A key as it is now, if it has the index's type.
+    fn value_now(&self, keyspace: &Keyspace, key: &[u8]) -> Option<Packed> {
+        let data = self.lock_slot(keyspace, slot_of(key))?;
+        data.get(keyspace.hashed(key)).filter(|it| is_of_type(it, &self.definition)).cloned()
     }
 
     /// Whether it had slots to scan after its last step.
@@ -319,7 +365,7 @@ impl LiveIndex {
     /// Notes are taken last: a scan reads each slot at another moment, and they make up the difference.
     fn step(&self, keyspace: &Keyspace, built: &mut Built, mut weight_left: usize) {
         let (limit, bytes_before, mut renewed_bytes) = (keyspace.indexes.limit(), self.bytes(), 0);
-        if may_fit_now(keyspace, built) {
+        if self.may_fit_now(keyspace, built) {
             *built = Built {
                 began_beside: Some(keyspace.stored_bytes()),
                 ..Built::new(Index::new(self.definition.clone()), true)
@@ -328,9 +374,10 @@ impl LiveIndex {
         let room = limit.data_bytes.saturating_sub(keyspace.data_bytes());
         weight_left = weight_left.min((room / BYTES_PER_WEIGHT_MAX).max(QUICK_WEIGHT));
         let awaits_eviction = limit.evicts && keyspace.data_bytes() > limit.data_bytes;
+        let mut filling = Filling::begin(keyspace, self, &built.index, limit.machine_bytes);
         loop {
             if built.failure.is_none() && !awaits_eviction {
-                self.work_on_slots(keyspace, built, &mut weight_left);
+                self.work_on_slots(&mut filling, built, &mut weight_left);
             }
             let Notes { changed, replaced, outdated_bytes, .. } = {
                 let _between_writes = keyspace.writer();
@@ -339,10 +386,12 @@ impl LiveIndex {
                 std::mem::replace(&mut *notes, rest)
             };
             renewed_bytes += outdated_bytes;
-            if built.failure.is_some() {
+            if built.failure.is_some() || filling.refused_bytes.is_some() {
                 break;
             }
-            changed.into_keys().for_each(|key| _ = self.refresh(keyspace, &mut built.index, &key));
+            for key in changed.into_keys() {
+                self.refresh(&mut filling, &mut built.index, &key);
+            }
             let Some(replaced) = replaced else { break };
             built.doubtful.extend(built.index.take_slots(&replaced));
             built.unscanned.add(&replaced);
@@ -352,8 +401,12 @@ impl LiveIndex {
                 break;
             }
         }
+        if let Some(had_bytes) = filling.refused_bytes {
+            self.fail(keyspace, built, had_bytes, filling.large_key.take());
+        }
         self.publish(built);
         keyspace.indexes.count_bytes();
+        let large_key = filling.end();
         keyspace.indexes.outdated_bytes.fetch_sub(renewed_bytes, Ordering::Release);
         // Later writes were admitted by a leader, whose index may have been whole by then.
         let of_new =
@@ -361,13 +414,24 @@ impl LiveIndex {
         let bytes_max = built.began_beside.map_or(usize::MAX, of_new).min(limit.data_bytes);
         built.began_beside = built.began_beside.filter(|_| !built.is_whole());
         if keyspace.data_bytes() > bytes_max && !limit.evicts && self.bytes() > bytes_before {
-            let failure = Some((self.bytes(), keyspace.stored_bytes()));
-            let empty = Built::new(Index::too_large(self.definition.clone()), true);
-            let failed = std::mem::replace(built, Built { failure, ..empty });
-            built.failed = Some(Box::new(failed));
+            self.fail(keyspace, built, self.bytes(), large_key);
             self.publish(built);
             keyspace.indexes.count_bytes();
         }
+    }
+
+    /// Replaces an index that does not fit by an empty one that says so.
+    fn fail(
+        &self,
+        keyspace: &Keyspace,
+        built: &mut Built,
+        had_bytes: usize,
+        large_key: Option<LargeKey>,
+    ) {
+        let failure = Some(Failure { had_bytes, stored_bytes: keyspace.stored_bytes(), large_key });
+        let empty = Built::new(Index::too_large(self.definition.clone()), true);
+        let failed = std::mem::replace(built, Built { failure, ..empty });
+        built.failed = Some(Box::new(failed));
     }
 
     fn publish(&self, built: &Built) {
@@ -379,11 +443,11 @@ impl LiveIndex {
         *self.statistics.lock() = statistics;
     }
 
-    fn work_on_slots(&self, keyspace: &Keyspace, built: &mut Built, weight_left: &mut usize) {
-        while *weight_left > 0 {
+    fn work_on_slots(&self, filling: &mut Filling<'_>, built: &mut Built, weight_left: &mut usize) {
+        while *weight_left > 0 && filling.refused_bytes.is_none() {
             let weight = match (built.doubtful.pop(), built.unscanned.first()) {
-                (Some(key), _) => self.refresh(keyspace, &mut built.index, &key),
-                (None, Some(slot)) => self.scan(keyspace, built, slot, *weight_left),
+                (Some(key), _) => self.refresh(filling, &mut built.index, &key),
+                (None, Some(slot)) => self.scan(filling, built, slot, *weight_left),
                 (None, None) => return built.doubtful.shrink_to_fit(),
             };
             built.progress += 1;
@@ -392,9 +456,15 @@ impl LiveIndex {
     }
 
     /// Indexes the next keys of a slot. Returns the weight of that.
-    fn scan(&self, keyspace: &Keyspace, built: &mut Built, slot: u16, weight_max: usize) -> usize {
+    fn scan(
+        &self,
+        filling: &mut Filling<'_>,
+        built: &mut Built,
+        slot: u16,
+        weight_max: usize,
+    ) -> usize {
         let (mut found, mut weight, mut rest) = (Vec::new(), 1, None);
-        if let Some(data) = self.lock_slot(keyspace, slot) {
+        if let Some(data) = self.lock_slot(filling.keyspace, slot) {
             let mut last = None;
             for (hash, packed) in data.table().iter_from(built.next_hash) {
                 if weight >= weight_max && last.is_some_and(|last| last != hash) {
@@ -413,16 +483,16 @@ impl LiveIndex {
             built.unscanned.remove(slot);
         }
         for record in found.into_iter().map(Stored::whole) {
-            built.index.put(record.packed.key(), slot, Some(&record));
+            filling.put(&mut built.index, (record.packed.key(), slot), Some(&record));
         }
         weight
     }
 
     /// Indexes a key as it was when the notes were last taken. Returns the weight of that.
-    fn refresh(&self, keyspace: &Keyspace, index: &mut Index, key: &[u8]) -> usize {
+    fn refresh(&self, filling: &mut Filling<'_>, index: &mut Index, key: &[u8]) -> usize {
         // A slot that was replaced since is scanned anew anyway.
-        let record = self.read(keyspace, key).unwrap_or(None).map(Stored::whole);
-        index.put(key, slot_of(key), record.as_ref().map(|record| record as &dyn Record));
+        let record = self.read(filling.keyspace, key).unwrap_or(None).map(Stored::whole);
+        filling.put(index, (key, slot_of(key)), record.as_ref());
         INDEX_WEIGHT + record.map_or(0, |record| record.packed.heap_bytes() / 4)
     }
 
@@ -462,15 +532,6 @@ fn unpinned(built: &mut Arc<Built>, wait_max: Duration) -> Option<&mut Built> {
         std::thread::sleep(PINNED_POLL);
     }
     Arc::get_mut(built)
-}
-
-/// Whether an index has failed and is freed, and much has changed since.
-fn may_fit_now(keyspace: &Keyspace, built: &Built) -> bool {
-    built.failure.filter(|_| built.failed.is_none()).is_some_and(|(had_bytes, stored_bytes)| {
-        let room = keyspace.indexes.limit().new_bytes.saturating_sub(keyspace.data_bytes());
-        room > had_bytes + had_bytes / CHANGE_ONE_IN + STEP_WEIGHT
-            || keyspace.stored_bytes() < stored_bytes - stored_bytes / CHANGE_ONE_IN
-    })
 }
 
 /// The graphs of its vectors. Only the background task calls these.
@@ -582,17 +643,82 @@ mod tests {
     fn an_index_exceeds_its_room_by_one_small_step_and_is_not_tried_again_in_vain() {
         let (keyspace, index) = with_little_room();
         while index.catch_up(&keyspace) {}
-        let (had_bytes, _) = index.pin().failure.expect("it does not fit");
+        let had_bytes = index.pin().failure.as_ref().expect("it does not fit").had_bytes;
         assert!(had_bytes < ROOM_BYTES + QUICK_WEIGHT * BYTES_PER_WEIGHT_MAX, "{had_bytes}");
         run(&keyspace, START_MS, "del d:0");
         assert!(!index.catch_up(&keyspace) && index.statistics().is_too_large());
+    }
+
+    /// A built index with little room in its process, beside 64 MB of other keys.
+    fn built_with_little_room(schema: &str, evicts: bool) -> (Keyspace, Arc<LiveIndex>) {
+        let keyspace = Keyspace::new(1);
+        keyspace.keep_indexes(|| {});
+        run(&keyspace, START_MS, &format!("set other {}", "x".repeat(64 << 20)));
+        run(&keyspace, START_MS, &format!("ringfort.index put i {schema}"));
+        let index = keyspace.live_indexes().remove(0);
+        while index.catch_up(&keyspace) {}
+        let bytes = keyspace.data_bytes() + 4 * ROOM_BYTES;
+        let limit =
+            IndexLimit { data_bytes: bytes, new_bytes: bytes, evicts, ..Default::default() };
+        keyspace.set_index_limit(IndexLimit { machine_bytes: bytes, ..limit });
+        (keyspace, index)
+    }
+
+    fn unique(format: impl Fn(usize) -> String) -> String {
+        (0..250_000).map(format).collect::<Vec<_>>().join(",")
+    }
+
+    #[test]
+    fn one_record_does_not_take_more_than_the_process_has() {
+        let hash = format!("hset d t {}", unique(|n| format!("{n:x}")));
+        let json = format!("json.set d $ [{}]", unique(|n| (n % 10).to_string()));
+        let aliases = String::from_iter((0..9).map(|n| format!(" $ AS n{n} NUMERIC")));
+        for (schema, write, evicts) in [
+            ("SCHEMA t TEXT".to_owned(), &hash, false),
+            ("SCHEMA t TAG".to_owned(), &hash, false),
+            ("SCHEMA t TAG".to_owned(), &hash, true),
+            (format!("ON JSON SCHEMA{aliases}"), &json, false),
+        ] {
+            let (keyspace, index) = built_with_little_room(&schema, evicts);
+            run(&keyspace, START_MS, write);
+            let pinned = index.current(&keyspace, true).expect("it may wait");
+            let failed = pinned.built.failed.as_ref().expect(&schema);
+            assert!(failed.index.bytes() <= 4 * ROOM_BYTES, "{schema}");
+            assert_eq!(keyspace.indexes.growing_bytes.load(Ordering::Relaxed), 0);
+            drop(pinned);
+            assert!(!index.catch_up(&keyspace) && !index.catch_up(&keyspace));
+            assert!(index.statistics().is_too_large());
+            run(&keyspace, START_MS, "del d");
+            while index.catch_up(&keyspace) {}
+            assert!(index.is_built(), "{schema}");
+        }
+    }
+
+    #[test]
+    fn many_records_of_one_step_do_not_take_more_than_the_process_has() {
+        let (keyspace, index) = built_with_little_room("SCHEMA t TAG", false);
+        for key in 0..500 {
+            let tags: Vec<String> = (0..500).map(|tag| format!("{key}x{tag}")).collect();
+            run(&keyspace, START_MS, &format!("hset d:{key} t {}", tags.join(",")));
+        }
+        let pinned = index.current(&keyspace, true).expect("it may wait");
+        assert!(pinned.built.failed.as_ref().unwrap().index.bytes() <= 4 * ROOM_BYTES);
+    }
+
+    #[test]
+    fn a_thread_for_which_others_wait_does_not_index_a_large_record() {
+        let (keyspace, index) = built_with_little_room("SCHEMA t TAG", false);
+        run(&keyspace, START_MS, "hset d t small");
+        assert!(index.current(&keyspace, false).is_some());
+        run(&keyspace, START_MS, &format!("hset d t {}", unique(|_| "a".into())));
+        assert!(index.current(&keyspace, false).is_none());
     }
 
     #[test]
     fn an_index_that_is_being_built_is_described_during_a_step() {
         let (keyspace, index) = with_little_room();
         keyspace.set_index_limit(IndexLimit::default());
-        index.current(&keyspace, false);
+        index.step(&keyspace, Arc::get_mut(&mut index.built.lock()).unwrap(), QUICK_WEIGHT);
         let _step = index.built.lock();
         let request = &search::Request::parse(&[b"ft.info", b"i"]).unwrap();
         let (now_ms, protocol) = (START_MS, resp::Protocol::Resp2);

@@ -10,9 +10,11 @@
 //! - Lock order: an index, the writer, a slot, an index's notes.
 //!
 //! `rows` has the commands, `records` shows keys as records, `reading` makes a shard's part of a search, and `drafting`
-//! runs the commands in transactions and scripts. `moments` keeps what a slow search in a transaction has to see.
+//! runs the commands in transactions and scripts. `moments` keeps what a slow search in a transaction has to see, and
+//! `filling` keeps a step within the memory of the process.
 
 mod drafting;
+mod filling;
 mod live;
 mod moments;
 mod notes;
@@ -51,6 +53,8 @@ pub(crate) struct Indexes {
     outdated_bytes: AtomicUsize,
     /// The part of those that are still being built.
     unfinished_bytes: AtomicUsize,
+    /// What the steps that are under way have added, and `bytes` lacks.
+    growing_bytes: AtomicUsize,
     /// The notes of one have reached their limit.
     is_behind: AtomicBool,
     cursors: Mutex<Cursors>,
@@ -65,7 +69,11 @@ pub struct IndexLimit {
     pub data_bytes: usize,
     /// The same for one that is new, or has failed before. It is less, so that the index leaves room for writes.
     pub new_bytes: usize,
-    /// Keys are evicted at that size, so an index waits instead.
+    /// No step takes them beyond this size, not even for a moment or while keys are evicted: the process would end.
+    pub machine_bytes: usize,
+    /// The process has no room for more data.
+    pub is_full: bool,
+    /// Keys are evicted at `data_bytes`, so an index waits instead.
     pub evicts: bool,
     /// The rows of all cursors.
     pub cursors_bytes: usize,
@@ -76,6 +84,8 @@ impl Default for IndexLimit {
         IndexLimit {
             data_bytes: usize::MAX,
             new_bytes: usize::MAX,
+            machine_bytes: usize::MAX,
+            is_full: false,
             evicts: false,
             cursors_bytes: usize::MAX,
         }

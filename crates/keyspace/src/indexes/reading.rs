@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use resp::{Protocol, Reply};
 use search::{Budget, Error, Index, Joined, Moment, Part, Request, Round, SlotSet, Source, Wait};
 
+use super::filling::UNCHECKED_BYTES_MAX;
 use super::live::{Apart, AtMoment, Built, LiveIndex, Pinned};
 use super::records::{Stored, is_of_type};
 use crate::command::Args;
@@ -119,12 +120,18 @@ impl Reading<'_> {
         }
         apart.0.retain(|key, _| self.slots.as_ref().is_none_or(|it| it.contains(slot_of(key))));
         let mut small = (!apart.0.is_empty()).then(|| Index::new(live.definition().clone()));
+        let bytes_max = (self.room.bytes / COPIES).saturating_add(UNCHECKED_BYTES_MAX);
         for (key, record) in &apart.0 {
             // Otherwise every query would take long while one does. Their number has a limit.
             if !(self.may_wait && seen.later.contains(key)) {
                 budget.spend(APART_COST + 10 * record.packed.heap_bytes() as u64)?;
             }
-            small.iter_mut().for_each(|small| small.put(key, slot_of(key), Some(record)));
+            let small = small.as_mut().expect("it has records");
+            let left = bytes_max.checked_sub(small.bytes()).ok_or(Error::TooLarge)?;
+            small.put((key, slot_of(key)), Some(record), &mut |bytes| bytes <= left);
+            if small.is_too_large() {
+                return Err(Error::TooLarge);
+            }
         }
         let small = small.iter().map(|small| search::View::new(small, &apart));
         let views: Vec<_> = [view].into_iter().chain(small).collect();

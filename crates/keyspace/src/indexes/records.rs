@@ -39,6 +39,11 @@ impl Record for Stored {
         }
     }
 
+    fn count(&self, path: &[u8]) -> usize {
+        let Value::Object(Object::Json(document)) = self.packed.value() else { return 1 };
+        json::count(document, path)
+    }
+
     fn print(&self, path: &[u8], all: bool) -> Option<Vec<u8>> {
         let Value::Object(Object::Json(document)) = self.packed.value() else { return None };
         json::print_selected(document, path, all)

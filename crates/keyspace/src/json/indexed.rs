@@ -43,6 +43,12 @@ pub(crate) fn select<'d>(document: &'d Document, path: &[u8]) -> Vec<Datum<'d>> 
     nodes.into_iter().map(datum).collect::<Result<_, _>>().unwrap_or_default()
 }
 
+/// How many values a path has, with the items of arrays.
+pub(crate) fn count(document: &Document, path: &[u8]) -> usize {
+    let count = |node: &Node| if let Node::Array(items) = node { items.len() } else { 1 };
+    nodes(document, path, &budget()).into_iter().map(count).sum()
+}
+
 fn item(node: &Node) -> Datum<'_> {
     match node {
         Node::Null => Datum::Null,

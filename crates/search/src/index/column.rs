@@ -6,14 +6,21 @@ use roaring::RoaringBitmap;
 
 use super::cells::{self, GAP};
 use super::dictionary::Dictionary;
-use super::set_member;
-use crate::document::Content;
+use super::{Growth, set_member};
+use crate::document::{Content, tags};
 use crate::schema::{Definition, Field, FieldKind};
 use crate::text::{self, Language};
 use crate::vector::Vectors;
 
 /// A number in a B-tree whose nodes are two thirds full.
 const NUMBER_BYTES: usize = 20;
+
+/// A word of a cell while its record is indexed: in the growing cell, in a sorted copy, and among all cells.
+const CELL_WORD_BYTES: usize = 5 * size_of::<u32>();
+
+/// A vector is converted, stored, and given links.
+const VECTOR_COPIES: usize = 2;
+const VECTOR_LINK_BYTES: usize = 512;
 
 /// See the module's documentation.
 pub(crate) struct Column {
@@ -43,13 +50,13 @@ impl Column {
         Column { values, present: RoaringBitmap::new() }
     }
 
-    /// Replaces what a record has in this field. Returns its new cell.
+    /// Replaces what a record has in this field. Returns its new cell. It stops halfway if `growth` refuses.
     pub(super) fn replace(
         &mut self,
         id: u32,
         (definition, field): (&Definition, &Field),
-        old: Option<&[u32]>,
-        content: Option<Content<'_>>,
+        (old, content): (Option<&[u32]>, Option<Content<'_>>),
+        growth: &mut Growth<'_>,
     ) -> Option<Vec<u32>> {
         if (old.is_none() && content.is_none()) || !field.is_indexed {
             return None;
@@ -57,25 +64,38 @@ impl Column {
             set_member(&mut self.present, id, content.is_some());
         }
         let (old, is_present, mut cell) = (old.unwrap_or_default(), content.is_some(), Vec::new());
+        let mut intern = |dictionary: &mut Dictionary, word: &[u8]| {
+            let (number, bytes) = dictionary.intern(word);
+            growth.take(bytes + CELL_WORD_BYTES).map(|()| number)
+        };
         match (&mut self.values, content) {
             (Values::Words(words), Some(Content::Texts(texts))) => {
                 for text in texts {
                     cell.extend((!cell.is_empty()).then_some(GAP));
-                    let kept = text::words(&text).filter(|word| !definition.is_stop_word(word));
-                    cell.extend(kept.map(|word| words.intern(&word)));
-                    cell.extend(
-                        (text.is_empty() && field.indexes_empty).then(|| words.intern(b"")),
-                    );
+                    for word in text::words(&text).filter(|word| !definition.is_stop_word(word)) {
+                        cell.push(intern(words, &word)?);
+                    }
+                    if text.is_empty() && field.indexes_empty {
+                        cell.push(intern(words, b"")?);
+                    }
                 }
             }
-            (Values::Tags(known), Some(Content::Tags(tags))) => {
-                cell.extend(tags.iter().map(|tag| known.intern(tag)));
+            (Values::Tags(known), Some(Content::Tags(values))) => {
+                for tag in values.iter().flat_map(|value| tags(field, value)) {
+                    cell.push(intern(known, &tag)?);
+                }
             }
-            (_, Some(Content::Numbers(numbers))) => cell = cells::of_numbers(numbers.into_iter()),
+            (_, Some(Content::Numbers(numbers))) => {
+                growth.take(numbers.len() * (NUMBER_BYTES + 2 * CELL_WORD_BYTES))?;
+                cell = cells::of_numbers(numbers.into_iter());
+            }
             (_, Some(Content::Points(points))) => {
+                growth.take(points.len() * (NUMBER_BYTES + 4 * CELL_WORD_BYTES))?;
                 cell = cells::of_numbers(points.iter().flat_map(|it| [it.longitude, it.latitude]));
             }
             (Values::Vectors(vectors), Some(Content::Vectors(blobs))) => {
+                let bytes = blobs.iter().map(|blob| VECTOR_COPIES * blob.len() + VECTOR_LINK_BYTES);
+                growth.take(bytes.sum())?;
                 cell = vectors.replace(id, old, &blobs);
             }
             (Values::Vectors(vectors), _) => drop(vectors.replace(id, old, &[])),
@@ -84,7 +104,7 @@ impl Column {
         match &mut self.values {
             _ if cell == old => {}
             Values::Words(dictionary) | Values::Tags(dictionary) => {
-                dictionary.replace(id, old, &cell)
+                dictionary.replace(id, (old, &cell), growth)?;
             }
             Values::Ordered(ordered) => {
                 // A place is a longitude and a latitude.

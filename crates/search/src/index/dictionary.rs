@@ -7,6 +7,7 @@ use std::ops::Bound;
 
 use roaring::RoaringBitmap;
 
+use super::Growth;
 use super::cells::GAP;
 use crate::ids::Ids;
 use crate::text::Language;
@@ -42,11 +43,12 @@ impl Dictionary {
         Dictionary { numbers, terms, unused, language, by_stem, bytes: 0 }
     }
 
-    /// The number of a word, which the caller has to give to a record.
-    pub(super) fn intern(&mut self, word: &[u8]) -> u32 {
+    /// The number of a word, which the caller has to give to a record. Also returns the most memory that this takes.
+    pub(super) fn intern(&mut self, word: &[u8]) -> (u32, usize) {
         if let Some(number) = self.find(word) {
-            return number;
+            return (number, 0);
         }
+        let before = self.bytes();
         let number = self.unused.pop().unwrap_or_else(|| {
             self.terms.push(Term::default());
             self.terms.len() as u32 - 1
@@ -58,11 +60,17 @@ impl Dictionary {
         self.bytes += TERM_BYTES + word.len();
         self.numbers.insert(word.clone(), number);
         self.terms[number as usize].word = word;
-        number
+        // The list of terms exists twice while it grows.
+        (number, self.bytes() - before + size_of::<Term>())
     }
 
-    /// Replaces the words of a record.
-    pub(super) fn replace(&mut self, id: u32, old: &[u32], new: &[u32]) {
+    /// Replaces the words of a record. `None`: `growth` has stopped it halfway.
+    pub(super) fn replace(
+        &mut self,
+        id: u32,
+        (old, new): (&[u32], &[u32]),
+        growth: &mut Growth<'_>,
+    ) -> Option<()> {
         let distinct = |cell: &[u32]| {
             let mut numbers: Vec<u32> = cell.iter().copied().filter(|it| *it != GAP).collect();
             numbers.sort_unstable();
@@ -70,12 +78,13 @@ impl Dictionary {
             numbers
         };
         let (old, new) = (distinct(old), distinct(new));
-        new.iter().filter(|it| old.binary_search(it).is_err()).for_each(|it| self.add(*it, id));
+        for number in new.iter().filter(|it| old.binary_search(it).is_err()) {
+            let bytes = self.terms[*number as usize].records.insert(id);
+            self.bytes += bytes;
+            growth.take(bytes)?;
+        }
         old.iter().filter(|it| new.binary_search(it).is_err()).for_each(|it| self.remove(*it, id));
-    }
-
-    fn add(&mut self, number: u32, id: u32) {
-        self.bytes += self.terms[number as usize].records.insert(id);
+        Some(())
     }
 
     fn remove(&mut self, number: u32, id: u32) {

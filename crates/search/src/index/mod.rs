@@ -9,6 +9,7 @@
 mod cells;
 mod column;
 mod dictionary;
+mod growth;
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
@@ -20,6 +21,7 @@ use roaring::RoaringBitmap;
 pub(crate) use self::cells::{Cells, GAP, numbers, points, sortable};
 pub(crate) use self::column::Column;
 pub(crate) use self::dictionary::Dictionary;
+pub(crate) use self::growth::Growth;
 use crate::document::Document;
 use crate::error::INDEX_TOO_LARGE;
 use crate::record::Record;
@@ -55,7 +57,7 @@ pub struct Index {
     entry_bytes: usize,
     /// The length of what all prefixes begin with.
     shared_key_bytes: usize,
-    /// It stands in for one that did not fit into the memory.
+    /// It did not fit into the memory, or stands in for one that did not. It fails every search.
     pub(crate) is_too_large: bool,
 }
 
@@ -152,10 +154,43 @@ impl Index {
         Index { is_too_large: true, ..Index::new(definition) }
     }
 
+    /// Whether it did not fit into the memory.
+    pub fn is_too_large(&self) -> bool {
+        self.is_too_large
+    }
+
+    /// The memory that it keeps.
+    pub fn bytes(&self) -> usize {
+        self.entry_bytes + self.columns.iter().map(Column::bytes).sum::<usize>()
+    }
+
     /// Indexes a key's record in place of its earlier one; `None`: it has none. Unchanged fields cost little.
-    pub fn put(&mut self, key: &[u8], slot: u16, record: Option<&dyn Record>) {
+    ///
+    /// `may_take` is asked, again and again during a large record, whether that may take so many bytes. If it refuses,
+    /// the index is [too large](Index::is_too_large) from then on, and only good for being dropped.
+    pub fn put(
+        &mut self,
+        (key, slot): (&[u8], u16),
+        record: Option<&dyn Record>,
+        may_take: &mut dyn FnMut(usize) -> bool,
+    ) {
+        if self.is_too_large {
+            return;
+        }
+        let growth = &mut Growth::new(may_take);
+        self.put_counted((key, slot), record, growth);
+        self.is_too_large = growth.is_refused();
+    }
+
+    fn put_counted(
+        &mut self,
+        (key, slot): (&[u8], u16),
+        record: Option<&dyn Record>,
+        growth: &mut Growth<'_>,
+    ) {
         let definition = self.definition.clone();
-        let document = record.map_or(Ok(None), |record| Document::of(&definition, key, record));
+        let document =
+            record.map_or(Ok(None), |record| Document::of(&definition, key, record, growth));
         let expires_ms = record.and_then(Record::expires_ms);
         let is_kept = !matches!(document, Ok(None)) || expires_ms.is_some();
         let Some(id) = self.id(key).or_else(|| is_kept.then(|| self.add_entry(key, slot))) else {
@@ -166,7 +201,7 @@ impl Index {
         if let Err(failure) = &document {
             self.last_failure = Some((failure.as_bytes().into(), key.into()));
         }
-        self.set_document(id, document.ok().flatten());
+        self.set_document(id, document.ok().flatten(), growth);
         let before =
             std::mem::replace(&mut self.entries[id as usize].expires_ms, expires_ms.unwrap_or(0));
         if before != expires_ms.unwrap_or(0) {
@@ -206,7 +241,7 @@ impl Index {
         }
     }
 
-    fn set_document(&mut self, id: u32, document: Option<Document<'_>>) {
+    fn set_document(&mut self, id: u32, document: Option<Document<'_>>, growth: &mut Growth<'_>) {
         let entry = &mut self.entries[id as usize];
         let before = std::mem::take(&mut entry.cells);
         self.length -= u128::from(entry.length);
@@ -218,7 +253,8 @@ impl Index {
             let content = contents.next_if(|(of, _)| *of == position).map(|(_, content)| content);
             let old = old.next_if(|(of, _)| *of == position).map(|(_, cell)| cell);
             let field = &self.definition.fields[position];
-            let Some(cell) = column.replace(id, (&self.definition, field), old, content) else {
+            let Some(cell) = column.replace(id, (&self.definition, field), (old, content), growth)
+            else {
                 continue;
             };
             if field.weight() > 0.0 {
@@ -281,7 +317,7 @@ impl Index {
             documents: self.live.len(),
             failures: self.failed.len(),
             words: sum(Column::words),
-            bytes: self.entry_bytes as u64 + sum(Column::bytes),
+            bytes: self.bytes() as u64,
             vector_bytes: sum(|column| column.vectors().map_or(0, Vectors::bytes)),
             unlinked_vectors: sum(|column| column.vectors().map_or(0, Vectors::unlinked)),
             unscanned_slots: 0,

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::field::{Field, FieldKind};
 use crate::arguments::Args;
-use crate::document::Document;
+use crate::document::is_admitted;
 use crate::error::Result;
 use crate::expression::Expression;
 use crate::record::Record;
@@ -77,7 +77,7 @@ impl Definition {
 
     /// Whether a record with one of its prefixes belongs into the index.
     pub fn admits(&self, key: &[u8], record: &dyn Record) -> bool {
-        matches!(Document::of(self, key, record), Ok(Some(_)))
+        is_admitted(self, key, record)
     }
 
     /// Whether it begins without the keys that exist (SKIPINITIALSCAN).

@@ -72,9 +72,9 @@ impl Cluster {
     pub(crate) fn put(&mut self, key: &str, record: Option<Fields>) {
         let shard = key.bytes().map(usize::from).sum::<usize>() % self.shards.len();
         self.shards[shard].put(
-            key.as_bytes(),
-            shard as u16,
+            (key.as_bytes(), shard as u16),
             record.as_ref().map(|it| it as &dyn Record),
+            &mut |_| true,
         );
         match record {
             Some(record) => self.records.insert(key.into(), record),

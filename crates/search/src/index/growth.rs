@@ -1,0 +1,37 @@
+//! Counts the memory that indexing one record takes, so that the caller can stop it in time.
+//!
+//! A record may have millions of words, and each takes many times its text. The count includes what is freed again
+//! before the record is done.
+
+/// The caller is asked again after so many bytes.
+const UNASKED_BYTES_MAX: usize = 256 << 10;
+
+/// The memory that one record has taken so far.
+pub(crate) struct Growth<'g> {
+    may_take: &'g mut dyn FnMut(usize) -> bool,
+    bytes: usize,
+    allowed_bytes: usize,
+    is_refused: bool,
+}
+
+impl<'g> Growth<'g> {
+    /// `may_take` says whether the record may take so many bytes in all.
+    pub(crate) fn new(may_take: &'g mut dyn FnMut(usize) -> bool) -> Growth<'g> {
+        Growth { may_take, bytes: 0, allowed_bytes: UNASKED_BYTES_MAX, is_refused: false }
+    }
+
+    /// Counts bytes. `None`: they, or earlier ones, were refused.
+    #[inline]
+    pub(crate) fn take(&mut self, bytes: usize) -> Option<()> {
+        self.bytes = self.bytes.saturating_add(bytes);
+        if self.bytes > self.allowed_bytes && !self.is_refused {
+            self.is_refused = !(self.may_take)(self.bytes);
+            self.allowed_bytes = self.bytes.saturating_add(UNASKED_BYTES_MAX);
+        }
+        (!self.is_refused).then_some(())
+    }
+
+    pub(crate) fn is_refused(&self) -> bool {
+        self.is_refused
+    }
+}
