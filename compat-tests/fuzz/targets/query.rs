@@ -66,7 +66,8 @@ impl Store for Stored {
 
 fn index(arguments: &[&[u8]]) -> Option<Index> {
     let mut index = Index::new(Arc::new(Definition::parse(arguments).ok()?));
-    (0..RECORDS.len()).for_each(|record| index.put(&[record as u8], 0, Some(&Stored(record))));
+    (0..RECORDS.len())
+        .for_each(|record| index.put((&[record as u8], 0), Some(&Stored(record)), &mut |_| true));
     while let Some(change) = index.plan_graph() {
         index.change_graph(change);
     }

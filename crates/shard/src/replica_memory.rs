@@ -27,6 +27,7 @@ pub(crate) struct ReplicaMemory {
     pub(crate) keyspace: Arc<Keyspace>,
     pub(crate) settings: Arc<Settings>,
     pub(crate) witness: Arc<Witness>,
+    pub(crate) started_ms: u64,
     /// Set when the data are loaded.
     pub(crate) group: OnceLock<Group>,
     pub(crate) catch_up: Mutex<CatchUp>,
@@ -90,6 +91,7 @@ impl ReplicaMemory {
             new_bytes: maxmemory
                 .map_or(fitting, |bytes| bytes.min(fitting))
                 .max(UNLIMITED_BYTES_MAX),
+            started_ms: self.started_ms,
             machine_bytes: of_machine,
             is_full: plan.is_full(),
             evicts: evicts && of_setting.is_some_and(|bytes| bytes <= of_machine),

@@ -98,6 +98,7 @@ impl Shard {
             keyspace: keyspace.clone(),
             settings: settings.clone(),
             witness: machine.witness.clone(),
+            started_ms: base::unix_ms(),
             group: OnceLock::new(),
             catch_up: Default::default(),
         });

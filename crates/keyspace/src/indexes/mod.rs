@@ -31,6 +31,7 @@ use search::{Cursors, Definition};
 pub use self::drafting::LATER_SEARCH;
 pub(crate) use self::drafting::run_on_draft;
 pub use self::live::LiveIndex;
+use self::live::is_replaying;
 use self::moments::Moments;
 pub(crate) use self::notes::Watchers;
 pub use self::reading::QuickSearch;
@@ -69,6 +70,9 @@ pub struct IndexLimit {
     pub data_bytes: usize,
     /// The same for one that is new, or has failed before. It is less, so that the index leaves room for writes.
     pub new_bytes: usize,
+    /// When the replica started. No index counts as new while it replays earlier entries, since later ones may have
+    /// filled the shard beside that index.
+    pub started_ms: u64,
     /// No step takes them beyond this size, not even for a moment or while keys are evicted: the process would end.
     pub machine_bytes: usize,
     /// The process has no room for more data.
@@ -84,6 +88,7 @@ impl Default for IndexLimit {
         IndexLimit {
             data_bytes: usize::MAX,
             new_bytes: usize::MAX,
+            started_ms: 0,
             machine_bytes: usize::MAX,
             is_full: false,
             evicts: false,
@@ -205,7 +210,8 @@ impl Keyspace {
             known.unwrap_or_else(|| {
                 let scans = !(is_by_client && definition.skips_initial_scan()) || is_altered();
                 let index = LiveIndex::new(name, definition.clone(), stored, scans);
-                Arc::new(index.created_beside(is_by_client.then(|| self.stored_bytes())))
+                let is_new = is_by_client && !is_replaying(self);
+                Arc::new(index.created_beside(is_new.then(|| self.stored_bytes())))
             })
         };
         let usable = catalog.definitions().iter().filter(|(db, ..)| *db < self.databases());

@@ -100,6 +100,8 @@ struct Failure {
     had_bytes: usize,
     stored_bytes: usize,
     large_key: Option<LargeKey>,
+    /// It happened to data of the past, so the next attempt does not count as new.
+    was_replaying: bool,
 }
 
 /// Keys with their values; `None`: deleted.
@@ -313,14 +315,16 @@ impl LiveIndex {
 
     /// Whether it has failed and is freed, and much has changed since.
     fn may_fit_now(&self, keyspace: &Keyspace, built: &Built) -> bool {
-        let Some(Failure { had_bytes, stored_bytes, large_key }) =
+        let Some(Failure { had_bytes, stored_bytes, large_key, was_replaying }) =
             built.failure.as_ref().filter(|_| built.failed.is_none())
         else {
             return false;
         };
         let has_shrunk = |before: usize, now: usize| now < before - before / CHANGE_ONE_IN;
         let bytes_of = |key| self.value_now(keyspace, key).map_or(0, |it| it.heap_bytes());
-        let room = keyspace.indexes.limit().new_bytes.saturating_sub(keyspace.data_bytes());
+        let limit = keyspace.indexes.limit();
+        let bytes_max = if *was_replaying { limit.data_bytes } else { limit.new_bytes };
+        let room = bytes_max.saturating_sub(keyspace.data_bytes());
         room > had_bytes + had_bytes / CHANGE_ONE_IN + STEP_WEIGHT
             || has_shrunk(*stored_bytes, keyspace.stored_bytes())
             || large_key.as_ref().is_some_and(|(key, before)| has_shrunk(*before, bytes_of(key)))
@@ -366,11 +370,13 @@ impl LiveIndex {
     fn step(&self, keyspace: &Keyspace, built: &mut Built, mut weight_left: usize) {
         let (limit, bytes_before, mut renewed_bytes) = (keyspace.indexes.limit(), self.bytes(), 0);
         if self.may_fit_now(keyspace, built) {
+            let is_new = built.failure.as_ref().is_some_and(|it| !it.was_replaying);
             *built = Built {
-                began_beside: Some(keyspace.stored_bytes()),
+                began_beside: is_new.then(|| keyspace.stored_bytes()),
                 ..Built::new(Index::new(self.definition.clone()), true)
             };
         }
+        built.began_beside = built.began_beside.filter(|_| !is_replaying(keyspace));
         let room = limit.data_bytes.saturating_sub(keyspace.data_bytes());
         weight_left = weight_left.min((room / BYTES_PER_WEIGHT_MAX).max(QUICK_WEIGHT));
         let awaits_eviction = limit.evicts && keyspace.data_bytes() > limit.data_bytes;
@@ -428,7 +434,8 @@ impl LiveIndex {
         had_bytes: usize,
         large_key: Option<LargeKey>,
     ) {
-        let failure = Some(Failure { had_bytes, stored_bytes: keyspace.stored_bytes(), large_key });
+        let (stored_bytes, was_replaying) = (keyspace.stored_bytes(), is_replaying(keyspace));
+        let failure = Some(Failure { had_bytes, stored_bytes, large_key, was_replaying });
         let empty = Built::new(Index::too_large(self.definition.clone()), true);
         let failed = std::mem::replace(built, Built { failure, ..empty });
         built.failed = Some(Box::new(failed));
@@ -534,6 +541,11 @@ fn unpinned(built: &mut Arc<Built>, wait_max: Duration) -> Option<&mut Built> {
     Arc::get_mut(built)
 }
 
+/// Whether the last entry that was applied is from before the replica's start.
+pub(super) fn is_replaying(keyspace: &Keyspace) -> bool {
+    keyspace.last_now_ms() < keyspace.indexes.limit().started_ms
+}
+
 /// The graphs of its vectors. Only the background task calls these.
 impl LiveIndex {
     /// Makes one step towards graphs with all vectors; `false`: they have them, or a slow query runs. Searches go on
@@ -616,126 +628,4 @@ impl Store for Apart {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::IndexLimit;
-    use crate::eviction::tests::{START_MS, run};
-
-    const ROOM_BYTES: usize = 4 << 20;
-
-    /// Hashes of unique words, with a new index that would take many times its room.
-    fn with_little_room() -> (Keyspace, Arc<LiveIndex>) {
-        let keyspace = Keyspace::new(1);
-        keyspace.keep_indexes(|| {});
-        for key in 0..2_000 {
-            let words: Vec<String> = (0..200).map(|word| format!("w{key}x{word}")).collect();
-            run(&keyspace, START_MS, &format!("hset d:{key} t {}", words.join(",")));
-        }
-        let bytes = keyspace.data_bytes() + ROOM_BYTES;
-        let limit = IndexLimit { data_bytes: bytes, new_bytes: bytes, ..IndexLimit::default() };
-        keyspace.set_index_limit(limit);
-        run(&keyspace, START_MS, "ringfort.index put i PREFIX 1 d: SCHEMA t TEXT");
-        let index = keyspace.live_indexes().remove(0);
-        (keyspace, index)
-    }
-
-    #[test]
-    fn an_index_exceeds_its_room_by_one_small_step_and_is_not_tried_again_in_vain() {
-        let (keyspace, index) = with_little_room();
-        while index.catch_up(&keyspace) {}
-        let had_bytes = index.pin().failure.as_ref().expect("it does not fit").had_bytes;
-        assert!(had_bytes < ROOM_BYTES + QUICK_WEIGHT * BYTES_PER_WEIGHT_MAX, "{had_bytes}");
-        run(&keyspace, START_MS, "del d:0");
-        assert!(!index.catch_up(&keyspace) && index.statistics().is_too_large());
-    }
-
-    /// A built index with little room in its process, beside 64 MB of other keys.
-    fn built_with_little_room(schema: &str, evicts: bool) -> (Keyspace, Arc<LiveIndex>) {
-        let keyspace = Keyspace::new(1);
-        keyspace.keep_indexes(|| {});
-        run(&keyspace, START_MS, &format!("set other {}", "x".repeat(64 << 20)));
-        run(&keyspace, START_MS, &format!("ringfort.index put i {schema}"));
-        let index = keyspace.live_indexes().remove(0);
-        while index.catch_up(&keyspace) {}
-        let bytes = keyspace.data_bytes() + 4 * ROOM_BYTES;
-        let limit =
-            IndexLimit { data_bytes: bytes, new_bytes: bytes, evicts, ..Default::default() };
-        keyspace.set_index_limit(IndexLimit { machine_bytes: bytes, ..limit });
-        (keyspace, index)
-    }
-
-    fn unique(format: impl Fn(usize) -> String) -> String {
-        (0..250_000).map(format).collect::<Vec<_>>().join(",")
-    }
-
-    #[test]
-    fn one_record_does_not_take_more_than_the_process_has() {
-        let hash = format!("hset d t {}", unique(|n| format!("{n:x}")));
-        let json = format!("json.set d $ [{}]", unique(|n| (n % 10).to_string()));
-        let aliases = String::from_iter((0..9).map(|n| format!(" $ AS n{n} NUMERIC")));
-        for (schema, write, evicts) in [
-            ("SCHEMA t TEXT".to_owned(), &hash, false),
-            ("SCHEMA t TAG".to_owned(), &hash, false),
-            ("SCHEMA t TAG".to_owned(), &hash, true),
-            (format!("ON JSON SCHEMA{aliases}"), &json, false),
-        ] {
-            let (keyspace, index) = built_with_little_room(&schema, evicts);
-            run(&keyspace, START_MS, write);
-            let pinned = index.current(&keyspace, true).expect("it may wait");
-            let failed = pinned.built.failed.as_ref().expect(&schema);
-            assert!(failed.index.bytes() <= 4 * ROOM_BYTES, "{schema}");
-            assert_eq!(keyspace.indexes.growing_bytes.load(Ordering::Relaxed), 0);
-            drop(pinned);
-            assert!(!index.catch_up(&keyspace) && !index.catch_up(&keyspace));
-            assert!(index.statistics().is_too_large());
-            run(&keyspace, START_MS, "del d");
-            while index.catch_up(&keyspace) {}
-            assert!(index.is_built(), "{schema}");
-        }
-    }
-
-    #[test]
-    fn many_records_of_one_step_do_not_take_more_than_the_process_has() {
-        let (keyspace, index) = built_with_little_room("SCHEMA t TAG", false);
-        for key in 0..500 {
-            let tags: Vec<String> = (0..500).map(|tag| format!("{key}x{tag}")).collect();
-            run(&keyspace, START_MS, &format!("hset d:{key} t {}", tags.join(",")));
-        }
-        let pinned = index.current(&keyspace, true).expect("it may wait");
-        assert!(pinned.built.failed.as_ref().unwrap().index.bytes() <= 4 * ROOM_BYTES);
-    }
-
-    #[test]
-    fn a_thread_for_which_others_wait_does_not_index_a_large_record() {
-        let (keyspace, index) = built_with_little_room("SCHEMA t TAG", false);
-        run(&keyspace, START_MS, "hset d t small");
-        assert!(index.current(&keyspace, false).is_some());
-        run(&keyspace, START_MS, &format!("hset d t {}", unique(|_| "a".into())));
-        assert!(index.current(&keyspace, false).is_none());
-    }
-
-    #[test]
-    fn an_index_that_is_being_built_is_described_during_a_step() {
-        let (keyspace, index) = with_little_room();
-        keyspace.set_index_limit(IndexLimit::default());
-        index.step(&keyspace, Arc::get_mut(&mut index.built.lock()).unwrap(), QUICK_WEIGHT);
-        let _step = index.built.lock();
-        let request = &search::Request::parse(&[b"ft.info", b"i"]).unwrap();
-        let (now_ms, protocol) = (START_MS, resp::Protocol::Resp2);
-        let info = crate::QuickSearch { db: 0, request, now_ms, protocol, may_read: &|_| true };
-        let reply = keyspace.search_quickly(&info);
-        assert!(!matches!(reply, None | Some(resp::Reply::Error(_))), "{reply:?}");
-    }
-
-    #[test]
-    fn only_the_background_task_frees_an_index_that_has_failed() {
-        let (keyspace, index) = with_little_room();
-        while !index.statistics().is_too_large() {
-            index.current(&keyspace, true);
-        }
-        let users = || Arc::strong_count(index.definition());
-        let with_failed = users();
-        index.catch_up(&keyspace);
-        assert!(users() < with_failed);
-    }
-}
+mod tests;

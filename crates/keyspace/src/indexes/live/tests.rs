@@ -1,0 +1,134 @@
+//! An index within its limits of memory.
+
+use super::*;
+use crate::IndexLimit;
+use crate::eviction::tests::{START_MS, run};
+
+const ROOM_BYTES: usize = 4 << 20;
+
+/// Hashes of unique words, with a new index that would take many times its room.
+fn with_little_room() -> (Keyspace, Arc<LiveIndex>) {
+    let keyspace = Keyspace::new(1);
+    keyspace.keep_indexes(|| {});
+    for key in 0..2_000 {
+        let words: Vec<String> = (0..200).map(|word| format!("w{key}x{word}")).collect();
+        run(&keyspace, START_MS, &format!("hset d:{key} t {}", words.join(",")));
+    }
+    let bytes = keyspace.data_bytes() + ROOM_BYTES;
+    let limit = IndexLimit { data_bytes: bytes, new_bytes: bytes, ..IndexLimit::default() };
+    keyspace.set_index_limit(limit);
+    run(&keyspace, START_MS, "ringfort.index put i PREFIX 1 d: SCHEMA t TEXT");
+    let index = keyspace.live_indexes().remove(0);
+    (keyspace, index)
+}
+
+#[test]
+fn an_index_exceeds_its_room_by_one_small_step_and_is_not_tried_again_in_vain() {
+    let (keyspace, index) = with_little_room();
+    while index.catch_up(&keyspace) {}
+    let had_bytes = index.pin().failure.as_ref().expect("it does not fit").had_bytes;
+    assert!(had_bytes < ROOM_BYTES + QUICK_WEIGHT * BYTES_PER_WEIGHT_MAX, "{had_bytes}");
+    run(&keyspace, START_MS, "del d:0");
+    assert!(!index.catch_up(&keyspace) && index.statistics().is_too_large());
+}
+
+/// A built index with little room in its process, beside 64 MB of other keys.
+fn built_with_little_room(schema: &str, evicts: bool) -> (Keyspace, Arc<LiveIndex>) {
+    let keyspace = Keyspace::new(1);
+    keyspace.keep_indexes(|| {});
+    run(&keyspace, START_MS, &format!("set other {}", "x".repeat(64 << 20)));
+    run(&keyspace, START_MS, &format!("ringfort.index put i {schema}"));
+    let index = keyspace.live_indexes().remove(0);
+    while index.catch_up(&keyspace) {}
+    let bytes = keyspace.data_bytes() + 4 * ROOM_BYTES;
+    let limit = IndexLimit { data_bytes: bytes, new_bytes: bytes, evicts, ..Default::default() };
+    keyspace.set_index_limit(IndexLimit { machine_bytes: bytes, ..limit });
+    (keyspace, index)
+}
+
+fn unique(format: impl Fn(usize) -> String) -> String {
+    (0..250_000).map(format).collect::<Vec<_>>().join(",")
+}
+
+#[test]
+fn one_record_does_not_take_more_than_the_process_has() {
+    let hash = format!("hset d t {}", unique(|n| format!("{n:x}")));
+    let json = format!("json.set d $ [{}]", unique(|n| (n % 10).to_string()));
+    let aliases = String::from_iter((0..9).map(|n| format!(" $ AS n{n} NUMERIC")));
+    for (schema, write, evicts) in [
+        ("SCHEMA t TEXT".to_owned(), &hash, false),
+        ("SCHEMA t TAG".to_owned(), &hash, false),
+        ("SCHEMA t TAG".to_owned(), &hash, true),
+        (format!("ON JSON SCHEMA{aliases}"), &json, false),
+    ] {
+        let (keyspace, index) = built_with_little_room(&schema, evicts);
+        run(&keyspace, START_MS, write);
+        let pinned = index.current(&keyspace, true).expect("it may wait");
+        let failed = pinned.built.failed.as_ref().expect(&schema);
+        assert!(failed.index.bytes() <= 4 * ROOM_BYTES, "{schema}");
+        assert_eq!(keyspace.indexes.growing_bytes.load(Ordering::Relaxed), 0);
+        drop(pinned);
+        assert!(!index.catch_up(&keyspace) && !index.catch_up(&keyspace));
+        assert!(index.statistics().is_too_large());
+        run(&keyspace, START_MS, "del d");
+        while index.catch_up(&keyspace) {}
+        assert!(index.is_built(), "{schema}");
+    }
+}
+
+#[test]
+fn many_records_of_one_step_do_not_take_more_than_the_process_has() {
+    let (keyspace, index) = built_with_little_room("SCHEMA t TAG", false);
+    for key in 0..500 {
+        let tags: Vec<String> = (0..500).map(|tag| format!("{key}x{tag}")).collect();
+        run(&keyspace, START_MS, &format!("hset d:{key} t {}", tags.join(",")));
+    }
+    let pinned = index.current(&keyspace, true).expect("it may wait");
+    assert!(pinned.built.failed.as_ref().unwrap().index.bytes() <= 4 * ROOM_BYTES);
+}
+
+#[test]
+fn a_thread_for_which_others_wait_does_not_index_a_large_record() {
+    let (keyspace, index) = built_with_little_room("SCHEMA t TAG", false);
+    run(&keyspace, START_MS, "hset d t small");
+    assert!(index.current(&keyspace, false).is_some());
+    run(&keyspace, START_MS, &format!("hset d t {}", unique(|_| "a".into())));
+    assert!(index.current(&keyspace, false).is_none());
+}
+
+#[test]
+fn an_index_that_failed_during_a_replay_may_fill_its_shard_as_it_did_before() {
+    let (keyspace, index) = with_little_room();
+    let limit = IndexLimit { started_ms: START_MS + 1, ..keyspace.indexes.limit() };
+    keyspace.set_index_limit(IndexLimit { new_bytes: 0, ..limit });
+    while index.catch_up(&keyspace) {}
+    assert!(index.statistics().is_too_large());
+    (10..2_000).for_each(|key| _ = run(&keyspace, START_MS + 1, &format!("del d:{key}")));
+    while index.catch_up(&keyspace) {}
+    assert_eq!(index.statistics().documents, 10);
+}
+
+#[test]
+fn an_index_that_is_being_built_is_described_during_a_step() {
+    let (keyspace, index) = with_little_room();
+    keyspace.set_index_limit(IndexLimit::default());
+    index.step(&keyspace, Arc::get_mut(&mut index.built.lock()).unwrap(), QUICK_WEIGHT);
+    let _step = index.built.lock();
+    let request = &search::Request::parse(&[b"ft.info", b"i"]).unwrap();
+    let (now_ms, protocol) = (START_MS, resp::Protocol::Resp2);
+    let info = crate::QuickSearch { db: 0, request, now_ms, protocol, may_read: &|_| true };
+    let reply = keyspace.search_quickly(&info);
+    assert!(!matches!(reply, None | Some(resp::Reply::Error(_))), "{reply:?}");
+}
+
+#[test]
+fn only_the_background_task_frees_an_index_that_has_failed() {
+    let (keyspace, index) = with_little_room();
+    while !index.statistics().is_too_large() {
+        index.current(&keyspace, true);
+    }
+    let users = || Arc::strong_count(index.definition());
+    let with_failed = users();
+    index.catch_up(&keyspace);
+    assert!(users() < with_failed);
+}
