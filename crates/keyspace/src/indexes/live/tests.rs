@@ -103,7 +103,7 @@ fn an_index_that_failed_during_a_replay_may_fill_its_shard_as_it_did_before() {
     keyspace.set_index_limit(IndexLimit { new_bytes: 0, ..limit });
     while index.catch_up(&keyspace) {}
     assert!(index.statistics().is_too_large());
-    (10..2_000).for_each(|key| _ = run(&keyspace, START_MS + 1, &format!("del d:{key}")));
+    (10..2_000).for_each(|key| run(&keyspace, START_MS + 1, &format!("del d:{key}")));
     while index.catch_up(&keyspace) {}
     assert_eq!(index.statistics().documents, 10);
 }
