@@ -54,8 +54,8 @@ impl Dispatch {
         Action::Gather(answer.boxed())
     }
 
-    /// Replies to a search that was just queued when all shards have built its index, or have failed to. The transaction
-    /// would hold up their writes while it waited for that. A search outside of it holds up nobody.
+    /// Replies to a search that was just queued when all shards have built its index, or have failed to. The
+    /// transaction would hold up their writes while it waited for that. A search outside of it holds up nobody.
     pub(super) fn reply_once_built(&mut self, args: Args<'_>, reply: Reply<'static>) -> Action {
         let Some(db) = self.database_of_new_query(args) else { return self.reply(&reply) };
         let command = lookup(&counting(args[1])).expect("FT.SEARCH is in the table");
