@@ -19,7 +19,7 @@ use crate::session::{Queued, QueuedRun};
 /// Longer arguments take too long to read for a thread that serves other clients.
 const QUICK_BYTES_MAX: usize = 256 << 10;
 
-/// A queued search waits for its index unless one of so many commands before it has.
+/// A queued search does not wait for its index if one of this many commands before it has already waited for it.
 const COMPARED_COMMANDS_MAX: usize = 16;
 
 impl Dispatch {

@@ -34,7 +34,7 @@ const BYTES_PER_WEIGHT_MAX: usize = 128;
 const QUICK_WEIGHT: usize = 64 << 10;
 const QUICK_WAIT: Duration = Duration::from_millis(2);
 
-/// The keys that such a step may index.
+/// The total size of the keys that such a step may index.
 const QUICK_BYTES_MAX: usize = 4 * QUICK_WEIGHT;
 
 /// How long other steps keep new queries out, so that those which run can end, and how often they look.
@@ -100,7 +100,7 @@ struct Failure {
     had_bytes: usize,
     stored_bytes: usize,
     large_key: Option<LargeKey>,
-    /// It happened to data of the past, so the next attempt does not count as new.
+    /// It failed while the replica replayed its log, so the next attempt does not count as new.
     was_replaying: bool,
 }
 
