@@ -1,8 +1,10 @@
 //! An index within its limits of memory.
 
 use super::*;
-use crate::IndexLimit;
 use crate::eviction::tests::{START_MS, run};
+use crate::indexes::filling::UNCHECKED_BYTES_MAX;
+use crate::indexes::reading::Reading;
+use crate::{IndexLimit, Room};
 
 const ROOM_BYTES: usize = 4 << 20;
 
@@ -85,6 +87,53 @@ fn many_records_of_one_step_do_not_take_more_than_the_process_has() {
     }
     let pinned = index.current(&keyspace, true).expect("it may wait");
     assert!(pinned.built.failed.as_ref().unwrap().index.bytes() <= 4 * ROOM_BYTES);
+}
+
+/// A built index without a limit, and a written key that would take tens of megabytes in it.
+fn before_a_large_record() -> (Keyspace, Arc<LiveIndex>) {
+    let (keyspace, index) = built_with_little_room("SCHEMA t TAG", false);
+    keyspace.set_index_limit(IndexLimit::default());
+    run(&keyspace, START_MS, &format!("hset d t {}", unique(|n| format!("{n:x}"))));
+    (keyspace, index)
+}
+
+#[test]
+fn a_step_stops_when_its_process_becomes_full_or_its_index_is_dropped() {
+    type Event = fn(&Keyspace);
+    let full: Event = |it| it.set_index_limit(IndexLimit { is_full: true, ..Default::default() });
+    let dropped: Event = |it| it.live_indexes()[0].retire(it);
+    for (event, stops) in [(full, true), (dropped, true), (|_| {}, false)] {
+        let (keyspace, live) = before_a_large_record();
+        let record = live.value_now(&keyspace, b"d").map(Stored::whole);
+        let mut index = Index::new(live.definition().clone());
+        let mut filling = Filling::begin(&keyspace, &live, &index, usize::MAX);
+        event(&keyspace);
+        filling.put(&mut index, (b"d", slot_of(b"d")), record.as_ref());
+        assert_eq!(filling.refused_bytes.is_some(), stops);
+        assert_eq!(index.bytes() <= UNCHECKED_BYTES_MAX, stops, "{}", index.bytes());
+    }
+}
+
+#[test]
+fn a_search_indexes_later_keys_for_itself_only_within_its_room() {
+    let (keyspace, index) = before_a_large_record();
+    let _other_query = index.pin();
+    let request = &search::Request::parse(&[b"ft.search", b"i", b"*", b"nocontent"]).unwrap();
+    let search_within = |bytes| {
+        let (keyspace, round, room) = (&keyspace, &search::Round::default(), Room::of(bytes));
+        let reading = Reading {
+            keyspace,
+            request,
+            round,
+            slots: None,
+            now_ms: START_MS,
+            room,
+            may_wait: true,
+        };
+        reading.part(0, &|_| true).map(|part| part.waits())
+    };
+    assert!(matches!(search_within(ROOM_BYTES), Err(Error::TooLarge)));
+    assert!(matches!(search_within(1 << 30), Ok(None)));
 }
 
 #[test]
