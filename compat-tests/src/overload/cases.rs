@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use super::connection::{Connection, Summary};
 use super::load::{Load, MB, VALUES, words};
 use crate::machines::PASSWORD;
 use crate::{resp, wait};
@@ -50,7 +51,7 @@ const fn holding(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 47] = [
+pub const CASES: [Case; 48] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -156,6 +157,7 @@ pub const CASES: [Case; 47] = [
     case("wide-reads", "300 clients MGET 10,000 keys", |load| key_crowd(load, 300, 10_000, 1)),
     exclusive(case("handshakes", "9,000 TLS handshakes begin at one machine", handshakes)),
     exclusive(case("large-index", "an index does not fit, until keys are deleted", large_index)),
+    exclusive(case("large-fields", "a key has 7 million different tags, or words", large_fields)),
 ];
 
 fn slow_pipelines(load: &Load) {
@@ -625,18 +627,43 @@ fn large_index(load: &Load) {
     load.clients(6, |client, first| client.call_all((first..count).step_by(6).map(store)));
     let schema = format!("v VECTOR FLAT 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC L2");
     client.call(&words(&format!("FT.CREATE vectors PREFIX 1 e: SCHEMA {schema}")));
-    let search = words("FT.SEARCH vectors * LIMIT 0 0");
-    client.send(&search);
-    let error = client.summary().error.expect("it does not fit");
-    assert!(error.starts_with("OOM "), "{error}");
+    expect_failed_index(&mut client, "vectors");
     let delete = |n| words(&format!("DEL e:{n}"));
     client.call_all((count / 10..count).map(delete));
-    wait::until_true("the index to be built", Duration::from_secs(120), || {
-        client.send(&search);
-        let reply = client.summary();
-        assert!(reply.error.is_some() || reply.last_integer == (count / 10) as i64, "{reply:?}");
-        reply.error.is_none()
-    });
+    expect_rebuilt_index(&mut client, "vectors", count / 10);
     client.call(&words("FT.DROPINDEX vectors"));
     client.call_all((0..count / 10).map(delete));
+}
+
+fn large_fields(load: &Load) {
+    let mut client = load.ports.connect(0);
+    let value: String = (0..load.scaled(7_000_000)).map(|n| format!("{n:x},")).collect();
+    client.call(&words("HSET f:small t one"));
+    for kind in ["TAG", "TEXT"] {
+        client.call(&words(&format!("FT.CREATE fields PREFIX 1 f: SCHEMA t {kind}")));
+        client.call(&["HSET", "f:large", "t", &value]);
+        expect_failed_index(&mut client, "fields");
+        client.call(&words("DEL f:large"));
+        expect_rebuilt_index(&mut client, "fields", 1);
+        client.call(&words("FT.DROPINDEX fields"));
+    }
+    client.call(&words("DEL f:small"));
+}
+
+fn count_documents(client: &mut Connection, index: &str) -> Summary {
+    client.send(&words(&format!("FT.SEARCH {index} * LIMIT 0 0")));
+    client.summary()
+}
+
+fn expect_failed_index(client: &mut Connection, index: &str) {
+    let error = count_documents(client, index).error.expect("it does not fit");
+    assert!(error.starts_with("OOM "), "{error}");
+}
+
+fn expect_rebuilt_index(client: &mut Connection, index: &str, documents: usize) {
+    wait::until_true("the index to be built", Duration::from_secs(120), || {
+        let reply = count_documents(client, index);
+        assert!(reply.error.is_some() || reply.last_integer == documents as i64, "{reply:?}");
+        reply.error.is_none()
+    });
 }
