@@ -18,10 +18,6 @@ const NUMBER_BYTES: usize = 20;
 /// A word of a cell while its record is indexed: in the growing cell, in a sorted copy, and among all cells.
 const CELL_WORD_BYTES: usize = 5 * size_of::<u32>();
 
-/// A vector is converted, stored, and given links.
-const VECTOR_COPIES: usize = 2;
-const VECTOR_LINK_BYTES: usize = 512;
-
 /// See the module's documentation.
 pub(crate) struct Column {
     values: Values,
@@ -94,11 +90,9 @@ impl Column {
                 cell = cells::of_numbers(points.iter().flat_map(|it| [it.longitude, it.latitude]));
             }
             (Values::Vectors(vectors), Some(Content::Vectors(blobs))) => {
-                let bytes = blobs.iter().map(|blob| VECTOR_COPIES * blob.len() + VECTOR_LINK_BYTES);
-                growth.take(bytes.sum())?;
-                cell = vectors.replace(id, old, &blobs);
+                cell = vectors.replace((id, old), &blobs, growth)?;
             }
-            (Values::Vectors(vectors), _) => drop(vectors.replace(id, old, &[])),
+            (Values::Vectors(vectors), _) => drop(vectors.replace((id, old), &[], growth)?),
             _ => {}
         }
         match &mut self.values {

@@ -33,6 +33,9 @@ use crate::wire::{self, Bytes, wire_struct};
 /// What a record takes beside its key and its cells: its [`Entry`], two allocations, and its place in the table.
 const ENTRY_BYTES: usize = size_of::<Entry>() + 32;
 
+/// The key of the last failure is shown up to this length. It outlasts its record, and is not counted.
+const SHOWN_KEY_BYTES_MAX: usize = 4 << 10;
+
 /// Lengths count in these parts of a word, so that their sum is exact whatever the order of the writes.
 pub(crate) const LENGTH_UNITS: f64 = 1000.0;
 
@@ -164,6 +167,11 @@ impl Index {
         self.entry_bytes + self.columns.iter().map(Column::bytes).sum::<usize>()
     }
 
+    /// The same with the removed vectors, which only later steps of their graphs free.
+    pub fn held_bytes(&self) -> usize {
+        self.bytes() + self.all_vectors().map(|(_, it)| it.removed_bytes()).sum::<usize>()
+    }
+
     /// Indexes a key's record in place of its earlier one; `None`: it has none. Unchanged fields cost little.
     ///
     /// `may_take` is asked, again and again during a large record, whether that may take so many bytes. If it refuses,
@@ -193,13 +201,16 @@ impl Index {
             record.map_or(Ok(None), |record| Document::of(&definition, key, record, growth));
         let expires_ms = record.and_then(Record::expires_ms);
         let is_kept = !matches!(document, Ok(None)) || expires_ms.is_some();
-        let Some(id) = self.id(key).or_else(|| is_kept.then(|| self.add_entry(key, slot))) else {
+        let known = self.id(key);
+        let is_new = known.is_none() && is_kept && growth.take(key.len()).is_some();
+        let Some(id) = known.or_else(|| is_new.then(|| self.add_entry(key, slot))) else {
             return;
         };
         set_member(&mut self.live, id, matches!(document, Ok(Some(_))));
         set_member(&mut self.failed, id, document.is_err());
         if let Err(failure) = &document {
-            self.last_failure = Some((failure.as_bytes().into(), key.into()));
+            self.last_failure =
+                Some((failure.as_bytes().into(), key[..key.len().min(SHOWN_KEY_BYTES_MAX)].into()));
         }
         self.set_document(id, document.ok().flatten(), growth);
         let before =

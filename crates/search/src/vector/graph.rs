@@ -13,11 +13,14 @@ use super::Vectors;
 use super::distance::Probe;
 use super::field::GraphOptions;
 
+/// The vectors in one block of links. A single array would be in memory twice while it grows.
+const BLOCK_NODES: usize = 1024;
+
 /// See the module's documentation.
 pub(super) struct Graph {
     pub(super) options: GraphOptions,
     /// For each vector a count and room for its links on layer 0, side by side, since walks are bound by cache misses.
-    base: Vec<u32>,
+    base: Vec<Vec<u32>>,
     /// For each vector its links on the layers from 1 up.
     upper: Vec<Box<[Vec<u32>]>>,
     /// A vector of the highest layer.
@@ -64,9 +67,11 @@ impl Graph {
     }
 
     pub(super) fn add(&mut self, node: u32) {
-        if node as usize >= self.upper.len() {
-            self.upper.resize_with(node as usize + 1, Box::default);
-            self.base.resize(self.upper.len() * self.stride(), 0);
+        while self.upper.len() <= node as usize {
+            let ((block, start), stride) = (self.place(self.upper.len() as u32), self.stride());
+            self.base.resize_with(block + 1, Vec::new);
+            self.base[block].resize(start + stride, 0);
+            self.upper.push(Box::default());
         }
         self.unlinked.insert(node);
     }
@@ -90,6 +95,12 @@ impl Graph {
         1 + self.links_max(0)
     }
 
+    /// The block with a vector's links on layer 0, and where they begin in it.
+    #[inline]
+    fn place(&self, node: u32) -> (usize, usize) {
+        (node as usize / BLOCK_NODES, node as usize % BLOCK_NODES * self.stride())
+    }
+
     pub(super) fn node_bytes(&self) -> usize {
         self.stride() * size_of::<u32>() + size_of::<Box<[Vec<u32>]>>()
     }
@@ -103,7 +114,8 @@ impl Graph {
     pub(super) fn links(&self, node: u32, layer: usize) -> &[u32] {
         match layer.checked_sub(1) {
             None => {
-                let room = &self.base[node as usize * self.stride()..];
+                let (block, start) = self.place(node);
+                let room = &self.base[block][start..];
                 &room[1..=room[0] as usize]
             }
             Some(above) => self.upper[node as usize].get(above).map_or(&[], Vec::as_slice),
@@ -120,9 +132,10 @@ impl Graph {
         assert!(links.len() <= self.links_max(layer), "the caller has chosen among them");
         match layer.checked_sub(1) {
             None => {
-                let start = node as usize * self.stride();
-                self.base[start] = links.len() as u32;
-                self.base[start + 1..][..links.len()].copy_from_slice(links);
+                let (block, start) = self.place(node);
+                let room = &mut self.base[block][start..];
+                room[0] = links.len() as u32;
+                room[1..][..links.len()].copy_from_slice(links);
             }
             Some(above) => self.upper[node as usize][above] = links.to_vec(),
         }

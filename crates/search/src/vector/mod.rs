@@ -25,6 +25,13 @@ use self::graph::Graph;
 pub(crate) use self::nearest::{Neighbor, Policy, Reach, VectorQuery};
 pub use self::upkeep::GraphChange;
 use crate::ids::Ids;
+use crate::index::Growth;
+
+/// What a vector takes beside [`Vectors::vector_bytes`] while tables grow: they are in memory twice then.
+const GROWING_BYTES: usize = 2 * size_of::<Node>();
+
+/// Each vector of a record has a number in its cell and in copies of that, and the record among its owners.
+const OWNED_BYTES: usize = 64;
 
 /// See the module's documentation.
 pub(crate) struct Vectors {
@@ -69,9 +76,17 @@ impl Vectors {
         }
     }
 
-    /// Replaces the vectors of a record. Returns the numbers of the new ones, in order.
-    pub(crate) fn replace(&mut self, owner: u32, old: &[u32], blobs: &[Cow<'_, [u8]>]) -> Vec<u32> {
-        let mut new: Vec<u32> = blobs.iter().map(|blob| self.intern(blob)).collect();
+    /// Replaces the vectors of a record. Returns the numbers of the new ones, in order. It stops halfway if `growth`
+    /// refuses.
+    pub(crate) fn replace(
+        &mut self,
+        (owner, old): (u32, &[u32]),
+        blobs: &[Cow<'_, [u8]>],
+        growth: &mut Growth<'_>,
+    ) -> Option<Vec<u32>> {
+        growth.take(blobs.len() * OWNED_BYTES)?;
+        let mut new: Vec<u32> =
+            blobs.iter().map(|blob| self.intern(blob, growth)).collect::<Option<_>>()?;
         new.sort_unstable();
         new.dedup();
         for number in new.iter().filter(|number| old.binary_search(number).is_err()) {
@@ -84,17 +99,18 @@ impl Vectors {
             true => self.owners.remove(owner),
             false => self.owners.insert(owner),
         };
-        new
+        Some(new)
     }
 
     /// The number of a vector, which the caller has to give to a record.
-    fn intern(&mut self, blob: &[u8]) -> u32 {
+    fn intern(&mut self, blob: &[u8], growth: &mut Growth<'_>) -> Option<u32> {
         let (digest, probe) = (xxh3_64(blob), self.field.probe(blob));
         if let Some(known) =
             self.by_content.find(digest, |it| self.node(*it).probe.bytes == probe.bytes)
         {
-            return *known;
+            return Some(*known);
         }
+        growth.take(self.vector_bytes() + GROWING_BYTES)?;
         let number = self.unused.pop().unwrap_or_else(|| {
             self.nodes.push(Node::default());
             self.nodes.len() as u32 - 1
@@ -102,7 +118,7 @@ impl Vectors {
         self.nodes[number as usize] = Node { probe, digest, owners: Ids::None };
         self.by_content.insert_unique(digest, number, |it| self.nodes[*it as usize].digest);
         self.graph.iter_mut().for_each(|graph| graph.add(number));
-        number
+        Some(number)
     }
 
     fn remove(&mut self, number: u32, owner: u32) {
@@ -144,9 +160,18 @@ impl Vectors {
 
     /// Without the removed vectors that the graph still has, so that eviction sees its effect at once.
     pub(crate) fn bytes(&self) -> usize {
+        self.by_content.len() * self.vector_bytes() + self.owner_bytes
+    }
+
+    /// The removed vectors that the graph still has.
+    pub(crate) fn removed_bytes(&self) -> usize {
+        (self.nodes.len() - self.unused.len() - self.by_content.len()) * self.vector_bytes()
+    }
+
+    /// What each different vector takes, with its links.
+    fn vector_bytes(&self) -> usize {
         let links = self.graph.as_ref().map_or(0, Graph::node_bytes);
-        self.by_content.len() * (self.field.blob_bytes() + size_of::<Node>() + links)
-            + self.owner_bytes
+        self.field.blob_bytes() + size_of::<Node>() + links
     }
 
     /// How many vectors wait for the graph.
