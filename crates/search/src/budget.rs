@@ -129,8 +129,9 @@ impl Budget {
         if is_due { self.look() } else { Ok(()) }
     }
 
+    /// Fails if the query was cancelled, or if its time is over.
     #[cold]
-    fn look(&self) -> Result<()> {
+    pub fn look(&self) -> Result<()> {
         if self.is_cancelled.as_ref().is_some_and(|is_cancelled| is_cancelled()) {
             return Err(Error::Interrupted);
         }

@@ -37,6 +37,8 @@ pub enum Moment {
     Keep(u64),
     /// The data that were kept.
     Kept(u64),
+    /// Nothing is searched: those data are no longer needed.
+    Release(u64),
 }
 
 impl Wire for Round {
@@ -49,6 +51,7 @@ impl Wire for Round {
             Moment::Briefly => (1, 0),
             Moment::Keep(number) => (2, number),
             Moment::Kept(number) => (3, number),
+            Moment::Release(number) => (4, number),
         };
         later.put(out);
     }
@@ -61,6 +64,7 @@ impl Wire for Round {
             (1, _) => Moment::Briefly,
             (2, number) => Moment::Keep(number),
             (3, number) => Moment::Kept(number),
+            (4, number) => Moment::Release(number),
             _ => return None,
         };
         Some(Round { is_shared, is_settled, counts, moment })

@@ -96,6 +96,7 @@ impl ReplicaMemory {
             is_full: plan.is_full(),
             evicts: evicts && of_setting.is_some_and(|bytes| bytes <= of_machine),
             cursors_bytes: plan.work_bytes.max(plan.clients_bytes_max),
+            copies_bytes: plan.table_bytes(),
         }
     }
 }

@@ -153,6 +153,43 @@ fn a_slow_search_in_a_transaction_sees_its_moment_and_holds_no_write() {
 }
 
 #[test]
+fn an_index_takes_later_writes_once_a_slow_search_in_a_transaction_has_ended() {
+    /// A moment that nobody releases lasts longer.
+    const RELEASE_LIMIT: Duration = Duration::from_secs(12);
+    let node = Standalone::start(&[]);
+    let mut client = node.client();
+    let query = slow_query(&mut client);
+    let index_bytes = || {
+        let page = http::get(node.port, "/metrics").unwrap();
+        let line = page.lines().find(|line| line.starts_with("ringfort_index_bytes")).unwrap();
+        line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()
+    };
+    client.call(&["MULTI"]);
+    client.call(&["FT.SEARCH", "i", &query, "LIMIT", "0", "0"]);
+    assert!(!client.call(&["EXEC"]).items()[0].is_error());
+    let before = index_bytes();
+    client.call(&words("HSET d:later t unheard"));
+    wait::until_true("the index to grow", RELEASE_LIMIT, || index_bytes() > before);
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn the_links_of_a_graph_are_not_in_memory_twice_while_it_grows() {
+    // An array that doubles has just done so.
+    const VECTORS: usize = (1 << 16) + 10;
+    const LINK_BYTES: usize = VECTORS * 2 * 512 * size_of::<u32>();
+    let node = Standalone::start(&[]);
+    let (mut client, before) = (node.client(), node.process.resident_bytes());
+    let field = "VECTOR HNSW 8 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2 M 512";
+    client.call(&words(&format!("FT.CREATE i ON JSON SCHEMA $[*] AS v {field}")));
+    let vectors = Vec::from_iter((0..VECTORS).map(|n| format!("[{n}]"))).join(",");
+    client.call(&["JSON.SET", "d", "$", &format!("[{vectors}]")]);
+    assert_eq!(client.call(&words("FT.SEARCH i * LIMIT 0 0")).items()[0].integer(), 1);
+    let added = (node.process.peak_bytes() - before) as usize;
+    assert!(added < LINK_BYTES * 3 / 2, "it took {} MB", added / MB);
+}
+
+#[test]
 fn a_search_in_a_transaction_waits_for_its_index_before_it_holds_writes() {
     const KEYS: i64 = 200;
     let node = Standalone::start(&[]);

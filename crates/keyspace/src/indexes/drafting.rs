@@ -117,7 +117,13 @@ impl Drafting<'_> {
         let number = base::random::random_u64();
         round.moment = Moment::Keep(number);
         let is_own = |part: &Part| matches!(part.waits(), Some(Wait::Building(_)));
-        if self.parts(&round, args)?.iter().any(is_own) {
+        let kept = self.parts(&round, args);
+        if kept.is_err() {
+            // Other shards may have kept theirs.
+            round.moment = Moment::Release(number);
+            let _ = self.parts(&round, args);
+        }
+        if kept?.iter().any(is_own) {
             // The transaction has created the index, which exists only on its draft.
             round.moment = Moment::Now;
             return self.rounds(&request, round, args);

@@ -14,7 +14,11 @@ use crate::keyspace::Keyspace;
 /// What a step, or a search that indexes some keys for itself, may take from the margin of the process.
 pub(super) const UNCHECKED_BYTES_MAX: usize = 8 << 20;
 
-/// A key that took more than that by itself, with its size. Without it, an index that has failed may fit.
+/// The name of a [`LargeKey`] is kept only up to this length, since no limit counts it.
+const NAME_BYTES_MAX: usize = 16 << 10;
+
+/// A key that took more than [`UNCHECKED_BYTES_MAX`] by itself, with its size. Without it, an index that has
+/// failed may fit.
 pub(super) type LargeKey = (Box<[u8]>, usize);
 
 /// The memory that one step has taken.
@@ -43,7 +47,7 @@ impl<'f> Filling<'f> {
             keyspace,
             live,
             machine_bytes,
-            bytes_before: index.bytes(),
+            bytes_before: index.held_bytes(),
             grown_bytes: 0,
             refused_bytes: None,
             large_key: None,
@@ -52,7 +56,7 @@ impl<'f> Filling<'f> {
 
     /// Indexes a record, unless the index does not fit.
     pub(super) fn put(&mut self, index: &mut Index, key: (&[u8], u16), record: Option<&Stored>) {
-        let (before, mut taken) = (index.bytes(), 0);
+        let (before, mut taken) = (index.held_bytes(), 0);
         if self.refused_bytes.is_some() || (record.is_some() && !self.may_reach(before)) {
             return;
         }
@@ -60,7 +64,9 @@ impl<'f> Filling<'f> {
             taken = bytes;
             self.may_reach(before + bytes)
         });
-        if let Some(record) = record.filter(|_| taken > UNCHECKED_BYTES_MAX) {
+        if let Some(record) =
+            record.filter(|_| taken > UNCHECKED_BYTES_MAX && key.0.len() <= NAME_BYTES_MAX)
+        {
             self.large_key = Some((key.0.into(), record.packed.heap_bytes()));
         }
     }

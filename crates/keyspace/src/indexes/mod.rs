@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! - Apply never reads an index. Searches run alone or on a draft, and definitions change by internal commands.
-//! - A query pins the index, and nobody waits for it to end: later queries index the noted keys for themselves.
+//! - A query pins the index, and no write waits for it to end. Later queries index the noted keys for themselves, and
+//!   wait only once that has taken long.
 //! - Lock order: an index, the writer, a slot, an index's notes.
 //!
 //! `rows` has the commands, `records` shows keys as records, `reading` makes a shard's part of a search, and `drafting`
@@ -56,6 +57,8 @@ pub(crate) struct Indexes {
     unfinished_bytes: AtomicUsize,
     /// What the steps that are under way have added, and `bytes` lacks.
     growing_bytes: AtomicUsize,
+    /// The sum of their notes' `copied_bytes`.
+    copied_bytes: AtomicUsize,
     /// The notes of one have reached their limit.
     is_behind: AtomicBool,
     cursors: Mutex<Cursors>,
@@ -81,6 +84,8 @@ pub struct IndexLimit {
     pub evicts: bool,
     /// The rows of all cursors.
     pub cursors_bytes: usize,
+    /// The copies of written keys that overlapping indexes need, and as much for those of all kept moments.
+    pub copies_bytes: usize,
 }
 
 impl Default for IndexLimit {
@@ -93,6 +98,7 @@ impl Default for IndexLimit {
             is_full: false,
             evicts: false,
             cursors_bytes: usize::MAX,
+            copies_bytes: usize::MAX,
         }
     }
 }
@@ -104,6 +110,21 @@ impl Indexes {
 
     fn wake(&self) {
         self.wake.get().into_iter().for_each(|wake| wake());
+    }
+
+    /// Counts one more copy of a written key, unless that exceeds their limit. Only the writer calls it.
+    fn admit_copy(&self, bytes: usize) -> bool {
+        let (all_bytes, bytes_max) =
+            (self.copied_bytes.load(Ordering::Relaxed) + bytes, self.limit().copies_bytes);
+        self.is_behind.fetch_or(all_bytes > bytes_max / 2, Ordering::Relaxed);
+        self.copied_bytes
+            .fetch_add(if all_bytes <= bytes_max { bytes } else { 0 }, Ordering::Relaxed);
+        all_bytes <= bytes_max
+    }
+
+    /// Whether those copies have to be indexed before the next entry, so that it finds room for its own.
+    fn has_many_copies(&self) -> bool {
+        self.copied_bytes.load(Ordering::Relaxed) > self.limit().copies_bytes / 2
     }
 
     fn count_bytes(&self) {
@@ -147,6 +168,11 @@ impl Keyspace {
     /// Whether it has any index or cursor.
     pub fn holds_search_memory(&self) -> bool {
         !self.indexes.all.lock().is_empty() || !self.indexes.cursors.lock().is_empty()
+    }
+
+    /// Whether one of its indexes has not fitted into the memory.
+    pub fn has_failed_index(&self) -> bool {
+        self.indexes.all.lock().iter().any(|index| index.statistics().is_too_large())
     }
 
     /// Frees the indexes that were dropped, which takes long, and the cursors and moments that are idle.

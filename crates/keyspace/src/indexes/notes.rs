@@ -1,13 +1,17 @@
 //! What writes tell an index: which of its keys have changed since it was last brought up to date, and what they were.
+//!
+//! A key that several indexes cover is copied for each. When these copies reach their limit, only the first index gets
+//! one, and the others are told to scan the key's slot again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use search::SlotSet;
 
 use super::live::LiveIndex;
-use super::records::is_of_type;
+use super::records::{copy_bytes, is_of_type};
 use crate::keyspace::Keyspace;
 use crate::locks::{Held, Unit};
 use crate::packed::Packed;
@@ -23,6 +27,11 @@ const WEIGHT_MAX: usize = 8 << 20;
 /// they wait, and at twice as much the earlier ones are interrupted.
 pub(super) const BYPASSED_WEIGHT_MAX: usize = 4 * WEIGHT_MAX;
 
+/// They also wait once they have spent so long on that together. Otherwise each would run long enough to make the next
+/// one do the same work. The time of a quick one does not count.
+const BYPASSING_MAX: Duration = Duration::from_secs(1);
+const QUICK_BYPASS_MAX: Duration = Duration::from_millis(20);
+
 /// The changes that an index has not seen.
 #[derive(Default)]
 pub(super) struct Notes {
@@ -34,6 +43,10 @@ pub(super) struct Notes {
     pub(super) weight: usize,
     /// About what the index holds for the earlier values of the changed keys.
     pub(super) outdated_bytes: usize,
+    /// The memory for the keys that an earlier index covers too.
+    pub(super) copied_bytes: usize,
+    /// How long queries have indexed these keys for themselves.
+    pub(super) bypassing: Duration,
     /// The index gets no more notes, since its definition is gone.
     pub(super) is_retired: bool,
 }
@@ -45,6 +58,23 @@ impl Notes {
 
     pub(super) fn is_full(&self) -> bool {
         self.weight >= WEIGHT_MAX
+    }
+
+    /// Whether a query can tell from them which keys the index lacks, and these are not too many.
+    pub(super) fn can_be_bypassed(&self) -> bool {
+        self.replaced.is_none() && self.weight <= BYPASSED_WEIGHT_MAX
+    }
+
+    /// Whether a new query does better to wait for the next step.
+    pub(super) fn is_step_due(&self) -> bool {
+        !self.can_be_bypassed() || self.bypassing >= BYPASSING_MAX
+    }
+
+    /// Counts the time for which a query has indexed them for itself.
+    pub(super) fn count_bypass(&mut self, time: Duration) {
+        if time > QUICK_BYPASS_MAX {
+            self.bypassing += time;
+        }
     }
 }
 
@@ -84,27 +114,39 @@ impl Watchers {
         let covers = |index: &&Arc<LiveIndex>| {
             index.stored() == held.unit.stored() && index.definition().covers(hashed.key)
         };
-        for index in self.indexes.iter().filter(covers) {
+        let (indexes, slot) = (&keyspace.indexes, held.unit.slot());
+        for (earlier, index) in self.indexes.iter().filter(covers).enumerate() {
             let mut notes = index.notes.lock();
-            if notes.changed.contains_key(hashed.key) {
+            let is_replaced = notes.replaced.as_ref().is_some_and(|slots| slots.contains(slot));
+            if (earlier > 0 && is_replaced) || notes.changed.contains_key(hashed.key) {
                 continue;
             }
             let before =
                 held.data.get(hashed).filter(|packed| is_of_type(packed, index.definition()));
             let was_empty = notes.is_empty();
+            if earlier > 0 {
+                let bytes = copy_bytes(hashed.key, before);
+                if !indexes.admit_copy(bytes) {
+                    notes.replaced.get_or_insert_default().insert(slot);
+                    drop(notes);
+                    indexes.wake();
+                    continue;
+                }
+                notes.copied_bytes += bytes;
+            }
             notes.weight += KEY_WEIGHT
                 + hashed.key.len()
                 + before.map_or(0, Packed::heap_bytes).min(WEIGHT_MAX / 8);
             let outdated_bytes = before.map_or(0, |packed| index.bytes_for(packed));
             notes.outdated_bytes += outdated_bytes;
-            keyspace.indexes.outdated_bytes.fetch_add(outdated_bytes, Ordering::Relaxed);
+            indexes.outdated_bytes.fetch_add(outdated_bytes, Ordering::Relaxed);
             notes.changed.insert(hashed.key.into(), before.cloned());
             if notes.is_full() {
-                keyspace.indexes.is_behind.store(true, Ordering::Relaxed);
+                indexes.is_behind.store(true, Ordering::Relaxed);
             }
             drop(notes);
             if was_empty {
-                keyspace.indexes.wake();
+                indexes.wake();
             }
         }
     }

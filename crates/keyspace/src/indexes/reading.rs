@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use resp::{Protocol, Reply};
 use search::{Budget, Error, Index, Joined, Moment, Part, Request, Round, SlotSet, Source, Wait};
 
 use super::filling::UNCHECKED_BYTES_MAX;
 use super::live::{Apart, AtMoment, Built, LiveIndex, Pinned};
-use super::records::{Stored, is_of_type};
+use super::records::{Stored, copy_bytes, is_of_type};
 use crate::command::Args;
 use crate::expired::expired_len;
 use crate::keyspace::Keyspace;
@@ -59,6 +60,9 @@ impl Reading<'_> {
         let (keyspace, version) = (self.keyspace, self.keyspace.map_version());
         if let Moment::Kept(number) = self.round.moment {
             return keyspace.indexes.moments.with(number, |seen| self.answer(seen));
+        } else if let Moment::Release(number) = self.round.moment {
+            keyspace.indexes.moments.release(number);
+            return Ok(Part::wait(Wait::Unsettled));
         }
         let catalog = keyspace.catalog();
         let Some(name) = self.request.index() else {
@@ -74,11 +78,16 @@ impl Reading<'_> {
         {
             return Ok(search::describe(name, definition, statistics));
         }
+        if self.may_wait && live.awaits_queries() {
+            // Its coordinator asks again, so that no thread is kept from those queries. The time shows it progress.
+            return Ok(Part::wait(Wait::Building(self.now_ms)));
+        }
         // Read first: the index then shows at least the entry that had this time.
         let log_ms = keyspace.last_now_ms();
         let pinned = live.current(keyspace, self.may_wait).ok_or(Error::TooLong)?;
         let now_ms = if self.round.is_settled { log_ms } else { self.now_ms.max(log_ms) };
-        if live.is_retired() || keyspace.map_version() != version {
+        // A step leaves out the keys of slots that are replaced meanwhile.
+        if live.is_retired() || keyspace.map_version() != version || live.has_replaced_slots() {
             return Err(Error::Interrupted);
         } else if !pinned.built.is_whole() && !self.request.accepts_unfinished() {
             return Ok(Part::wait(Wait::Building(pinned.built.progress)));
@@ -103,8 +112,16 @@ impl Reading<'_> {
         })
     }
 
-    /// Answers from the index, and from a small one of the records that are set apart.
     fn answer(&self, seen: &Seen) -> search::Result<Part> {
+        let part = self.answer_from_both(seen);
+        if self.round.moment == Moment::Briefly && matches!(part, Err(Error::TooLong)) {
+            seen.live.note_slow_brief_search();
+        }
+        part
+    }
+
+    /// Answers from the index, and from a small one of the records that are set apart.
+    fn answer_from_both(&self, seen: &Seen) -> search::Result<Part> {
         let Seen { live, built, catalog, name, hidden, now_ms, .. } = seen;
         let (budget, store) = (self.budget(live), AtMoment { keyspace: self.keyspace, live });
         let (mut view, mut apart) = (search::View::new(&built.index, &store), seen.apart.clone());
@@ -119,29 +136,38 @@ impl Reading<'_> {
             set_apart(store.packed(key)?, *now_ms, &mut apart);
         }
         apart.0.retain(|key, _| self.slots.as_ref().is_none_or(|it| it.contains(slot_of(key))));
-        let mut small = (!apart.0.is_empty()).then(|| Index::new(live.definition().clone()));
+        let began = Instant::now();
+        let small = (!apart.0.is_empty()).then(|| self.small_index(seen, &apart, &budget));
+        if !seen.later.is_empty() {
+            live.notes.lock().count_bypass(began.elapsed());
+        }
+        let small = small.transpose()?;
+        let small = small.iter().map(|small| search::View::new(small, &apart));
+        let views: Vec<_> = [view].into_iter().chain(small).collect();
+        let (definitions, unscanned_slots) = (catalog.definitions(), built.unscanned_slots());
+        let source = Source { definitions, name, views: &views, unscanned_slots };
+        search::answer(self.request, self.round, &source, &budget)
+    }
+
+    fn small_index(&self, seen: &Seen, apart: &Apart, budget: &Budget) -> search::Result<Index> {
+        // Otherwise every query would take long while one does. Their number has a limit.
+        let is_patient = self.may_wait && self.round.moment != Moment::Briefly;
+        for (_, record) in
+            apart.0.iter().filter(|(key, _)| !(is_patient && seen.later.contains(*key)))
+        {
+            budget.spend(APART_COST + 10 * record.packed.heap_bytes() as u64)?;
+        }
+        let mut small = Index::new(seen.live.definition().clone());
         let bytes_max = (self.room.bytes / COPIES).saturating_add(UNCHECKED_BYTES_MAX);
         for (key, record) in &apart.0 {
-            // Otherwise every query would take long while one does. Their number has a limit.
-            if !(self.may_wait && seen.later.contains(key)) {
-                budget.spend(APART_COST + 10 * record.packed.heap_bytes() as u64)?;
-            }
-            let small = small.as_mut().expect("it has records");
+            budget.look()?;
             let left = bytes_max.checked_sub(small.bytes()).ok_or(Error::TooLarge)?;
             small.put((key, slot_of(key)), Some(record), &mut |bytes| bytes <= left);
             if small.is_too_large() {
                 return Err(Error::TooLarge);
             }
         }
-        let small = small.iter().map(|small| search::View::new(small, &apart));
-        let views: Vec<_> = [view].into_iter().chain(small).collect();
-        let (definitions, unscanned_slots) = (catalog.definitions(), built.unscanned_slots());
-        let source = Source { definitions, name, views: &views, unscanned_slots };
-        let part = search::answer(self.request, self.round, &source, &budget);
-        if self.round.moment == Moment::Briefly && matches!(part, Err(Error::TooLong)) {
-            live.note_slow_brief_search();
-        }
-        part
+        Ok(small)
     }
 }
 
@@ -182,6 +208,12 @@ impl Seen {
             hidden,
             apart,
         }
+    }
+
+    /// The memory that it does not share with the index.
+    pub(super) fn bytes(&self) -> usize {
+        let keys = self.hidden.iter().chain(&self.later).map(|key| copy_bytes(key, None));
+        keys.chain(self.apart.0.iter().map(|(key, it)| copy_bytes(key, Some(&it.packed)))).sum()
     }
 }
 
@@ -236,6 +268,9 @@ fn draft_part(
 ) -> search::Result<Part> {
     let (&Reading { keyspace, request, now_ms, .. }, catalog) =
         (reading, overlay.keyspace.catalog());
+    if let Moment::Release(_) = reading.round.moment {
+        return reading.part(overlay.db, &|_| true);
+    }
     let Some(name) = request.index() else {
         return Ok(request.part_of_definitions(overlay.db, catalog.definitions()));
     };
@@ -277,7 +312,9 @@ fn draft_part(
         }
         Moment::Keep(_) if !is_kept => Ok(Part::wait(Wait::Building(0))),
         Moment::Keep(number) => {
-            keyspace.indexes.moments.keep(number, seen).map(|()| Part::wait(Wait::Unsettled))
+            let (moments, bytes_max) =
+                (&keyspace.indexes.moments, keyspace.indexes.limit().copies_bytes);
+            moments.keep(number, seen, bytes_max).map(|()| Part::wait(Wait::Unsettled))
         }
         _ => reading.answer(&seen),
     }

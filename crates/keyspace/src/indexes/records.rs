@@ -2,6 +2,7 @@
 
 use search::{Datum, Definition, KeyType, Record};
 
+use crate::hash::HashRef;
 use crate::json;
 use crate::object::Object;
 use crate::packed::{Packed, Value};
@@ -19,6 +20,21 @@ impl Stored {
     pub(super) fn whole(packed: Packed) -> Stored {
         Stored { packed, now_ms: 0 }
     }
+}
+
+/// What a key takes in a tree, beside its name and its value.
+const PLACE_BYTES: usize = 96;
+
+/// A copy of a value with pages shares all but this much.
+const UNSHARED_BYTES_MAX: usize = 16 << 10;
+
+/// About the memory for a copy of a key's name in a tree, with a copy of its value.
+pub(super) fn copy_bytes(key: &[u8], packed: Option<&Packed>) -> usize {
+    let of_value = |packed: &Packed| match packed.value() {
+        Value::Hash(HashRef::Small(_) | HashRef::Timed(_)) => packed.heap_bytes(),
+        _ => packed.heap_bytes().min(key.len() + UNSHARED_BYTES_MAX),
+    };
+    PLACE_BYTES + key.len() + packed.map_or(0, of_value)
 }
 
 pub(super) fn is_of_type(packed: &Packed, definition: &Definition) -> bool {

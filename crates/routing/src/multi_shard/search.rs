@@ -17,6 +17,7 @@ use memory::{GIVE_WAY_AFTER, Lane, NoRoom, SMALL_BYTES_MAX};
 use resp::{Protocol, Reply, Value};
 use search::{Budget, CursorRequest, Error, Joined, Moment, Part, Request, Round, Wait};
 use shard::{Flaw, RunAs, ScriptUser, Segment, copying};
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use super::room::QUICK_BYTES_MAX;
@@ -63,6 +64,10 @@ pub async fn search(
     command: &Command,
     args: Args<'_>,
 ) -> Gathered {
+    let _kept = match searcher.moment {
+        Moment::Kept(number) => Some(KeptMoment { router, number }),
+        _ => None,
+    };
     let client = ShardClient::new(router, searcher.db, None);
     let mut searching = Searching { client, searcher, bytes: 0 };
     let answer = match command.spec.flags {
@@ -71,6 +76,57 @@ pub async fn search(
         _ => searching.read_in_turn(args).await,
     };
     searching.client.room.into_gathered(answer.unwrap_or_else(Reply::from), searching.bytes)
+}
+
+/// Tells the shards when a moment has been searched, or its client has left. Their indexes can then take later writes.
+struct KeptMoment<'r> {
+    router: &'r Arc<Router>,
+    number: u64,
+}
+
+impl Drop for KeptMoment<'_> {
+    fn drop(&mut self) {
+        let Ok(runtime) = Handle::try_current() else { return };
+        let (client, mut round) = (ShardClient::new(self.router, 0, None), Round::default());
+        round.moment = Moment::Release(self.number);
+        runtime.spawn(async move { drop(ask(&client, &round, &[b"ft._list"]).await) });
+    }
+}
+
+/// The answers for all slots, each with its shard.
+async fn ask(client: &ShardClient, round: &Round, args: Args<'_>) -> Vec<(u32, Value)> {
+    let (round, topology) = (round.encode(), client.router.topology());
+    // Whole ranges are much quicker to name than single slots, and are right unless slots move.
+    let owners = topology.shards().iter().filter(|it| !topology.ranges(it.id).is_empty());
+    let asked = owners.filter(|_| topology.migration().is_none()).map(|shard| {
+        let slots =
+            encode_ranges(topology.ranges(shard.id).iter().map(|range| (range.first, range.last)));
+        let (shard, round) = (shard.id, &round);
+        async move {
+            (
+                shard,
+                client
+                    .execute_on(shard, &[&[b"ringfort.search", &slots[..], round], args].concat())
+                    .await,
+            )
+        }
+    });
+    let answers = join_all(asked.collect::<Vec<_>>()).await.into_iter();
+    let mut answers: Vec<(u32, Value)> =
+        answers.filter_map(|(shard, answer)| Some((shard, answer?))).collect();
+    let covered = answers.iter().flat_map(|(shard, _)| topology.ranges(*shard));
+    if covered.map(|range| range.last - range.first + 1).sum::<u16>() < SLOTS
+        && !Flaw::SearchLeavesSlots.is_planted()
+    {
+        let is_left = |slot: &u16| answers.iter().all(|(shard, _)| *shard != topology.owner(*slot));
+        let args_for = |_, slots: &[u16]| {
+            let head = [b"ringfort.search".to_vec(), encode_slots_argument(slots), round.clone()];
+            head.into_iter().chain(args.iter().map(|arg| arg.to_vec())).collect()
+        };
+        let left: Vec<u16> = (0..SLOTS).filter(is_left).collect();
+        answers.extend(client.execute_on_owners(left, args_for).await);
+    }
+    answers
 }
 
 struct Searching {
@@ -137,7 +193,7 @@ impl Searching {
     async fn authorize(&self, request: &Request<'_>) -> search::Result<()> {
         let Searcher { db, may_read, .. } = &self.searcher;
         let Some(lookup) = request.definition_lookup(&**may_read) else { return Ok(()) };
-        for (_, answer) in self.ask(&Round::default(), &lookup).await {
+        for (_, answer) in ask(&self.client, &Round::default(), &lookup).await {
             let definitions = Part::decode(bytes_of(&answer)?)?.into_definitions();
             request.authorize(*db, &definitions.ok_or(Error::Interrupted)?, &**may_read)?;
         }
@@ -153,7 +209,7 @@ impl Searching {
         let (mut progress, mut interruptions) = (Progress { seen: 0, at: Instant::now() }, 0);
         loop {
             round.moment = self.searcher.moment;
-            let answers = self.ask(&round, args).await;
+            let answers = ask(&self.client, &round, args).await;
             // While slots move, the shard that has had them all answers for some only.
             if answers.len() > 1 && !std::mem::replace(&mut round.is_shared, true) {
                 continue;
@@ -184,49 +240,6 @@ impl Searching {
                 return Err(Error::Interrupted);
             }
         }
-    }
-
-    /// The answers for all slots, each with its shard.
-    async fn ask(&self, round: &Round, args: Args<'_>) -> Vec<(u32, Value)> {
-        let (client, round) = (&self.client, round.encode());
-        let topology = client.router.topology();
-        // Whole ranges are much quicker to name than single slots, and are right unless slots move.
-        let owners = topology.shards().iter().filter(|it| !topology.ranges(it.id).is_empty());
-        let asked = owners.filter(|_| topology.migration().is_none()).map(|shard| {
-            let slots = encode_ranges(
-                topology.ranges(shard.id).iter().map(|range| (range.first, range.last)),
-            );
-            let (shard, round) = (shard.id, &round);
-            async move {
-                (
-                    shard,
-                    client
-                        .execute_on(
-                            shard,
-                            &[&[b"ringfort.search", &slots[..], round], args].concat(),
-                        )
-                        .await,
-                )
-            }
-        });
-        let answers = join_all(asked.collect::<Vec<_>>()).await.into_iter();
-        let mut answers: Vec<(u32, Value)> =
-            answers.filter_map(|(shard, answer)| Some((shard, answer?))).collect();
-        let covered = answers.iter().flat_map(|(shard, _)| topology.ranges(*shard));
-        if covered.map(|range| range.last - range.first + 1).sum::<u16>() < SLOTS
-            && !Flaw::SearchLeavesSlots.is_planted()
-        {
-            let is_left =
-                |slot: &u16| answers.iter().all(|(shard, _)| *shard != topology.owner(*slot));
-            let args_for = |_, slots: &[u16]| {
-                let head =
-                    [b"ringfort.search".to_vec(), encode_slots_argument(slots), round.clone()];
-                head.into_iter().chain(args.iter().map(|arg| arg.to_vec())).collect()
-            };
-            let left: Vec<u16> = (0..SLOTS).filter(is_left).collect();
-            answers.extend(client.execute_on_owners(left, args_for).await);
-        }
-        answers
     }
 
     /// Joins the answers: at once if that is quick, and otherwise on another thread.

@@ -227,6 +227,8 @@ impl LiveIndex {
         notes.is_retired = true;
         let outdated_bytes = std::mem::take(&mut notes.outdated_bytes);
         keyspace.indexes.outdated_bytes.fetch_sub(outdated_bytes, Ordering::Relaxed);
+        let copied_bytes = std::mem::take(&mut notes.copied_bytes);
+        keyspace.indexes.copied_bytes.fetch_sub(copied_bytes, Ordering::Relaxed);
     }
 
     /// Makes one step, unless queries run. Returns whether another one should follow at once.
@@ -252,7 +254,9 @@ impl LiveIndex {
 
     /// Indexes the noted keys if there are too many.
     pub(super) fn relieve(&self, keyspace: &Keyspace) {
-        if !self.notes.lock().is_full() {
+        let has_many_copies = keyspace.indexes.has_many_copies();
+        let is_due = |notes: &Notes| notes.is_full() || (has_many_copies && notes.copied_bytes > 0);
+        if !is_due(&self.notes.lock()) {
             return;
         }
         if let Some(built) =
@@ -268,6 +272,13 @@ impl LiveIndex {
                 self.step(keyspace, built, 0);
             }
         }
+    }
+
+    /// Whether new queries have to wait until those that run have ended, so that it can make a step.
+    pub(super) fn awaits_queries(&self) -> bool {
+        let is_step_due = || self.notes.lock().is_step_due();
+        // A step may have ended meanwhile.
+        is_step_due() && Arc::strong_count(&self.built.lock()) > 1 && is_step_due()
     }
 
     /// The index with all writes that have ended, after a step if it needs one. Whole slots may still be missing.
@@ -334,7 +345,7 @@ impl LiveIndex {
     fn later_keys(&self, keyspace: &Keyspace) -> Option<LaterKeys> {
         let _between_writes = keyspace.writer();
         let notes = self.notes.lock();
-        (notes.replaced.is_none() && notes.weight <= BYPASSED_WEIGHT_MAX).then_some(())?;
+        notes.can_be_bypassed().then_some(())?;
         let keys: Vec<Box<[u8]>> = notes.changed.keys().cloned().collect();
         drop(notes);
         let with_value = |key: Box<[u8]>| {
@@ -385,13 +396,14 @@ impl LiveIndex {
             if built.failure.is_none() && !awaits_eviction {
                 self.work_on_slots(&mut filling, built, &mut weight_left);
             }
-            let Notes { changed, replaced, outdated_bytes, .. } = {
+            let Notes { changed, replaced, outdated_bytes, copied_bytes, .. } = {
                 let _between_writes = keyspace.writer();
                 let mut notes = self.notes.lock();
                 let rest = Notes { is_retired: notes.is_retired, ..Notes::default() };
                 std::mem::replace(&mut *notes, rest)
             };
             renewed_bytes += outdated_bytes;
+            keyspace.indexes.copied_bytes.fetch_sub(copied_bytes, Ordering::Relaxed);
             if built.failure.is_some() || filling.refused_bytes.is_some() {
                 break;
             }
@@ -417,9 +429,12 @@ impl LiveIndex {
         // Later writes were admitted by a leader, whose index may have been whole by then.
         let of_new =
             |before| limit.new_bytes.saturating_add(keyspace.stored_bytes().saturating_sub(before));
-        let bytes_max = built.began_beside.map_or(usize::MAX, of_new).min(limit.data_bytes);
+        let bytes_max = match limit.evicts {
+            true => limit.machine_bytes,
+            false => built.began_beside.map_or(usize::MAX, of_new).min(limit.data_bytes),
+        };
         built.began_beside = built.began_beside.filter(|_| !built.is_whole());
-        if keyspace.data_bytes() > bytes_max && !limit.evicts && self.bytes() > bytes_before {
+        if keyspace.data_bytes() > bytes_max && self.bytes() > bytes_before {
             self.fail(keyspace, built, self.bytes(), large_key);
             self.publish(built);
             keyspace.indexes.count_bytes();

@@ -1,9 +1,11 @@
 //! An index within its limits of memory.
 
+use search::{Moment, Part, Request, Round, Wait};
+
 use super::*;
 use crate::eviction::tests::{START_MS, run};
 use crate::indexes::filling::UNCHECKED_BYTES_MAX;
-use crate::indexes::reading::Reading;
+use crate::indexes::reading::{Overlay, Reading, part_of_draft};
 use crate::{IndexLimit, Room};
 
 const ROOM_BYTES: usize = 4 << 20;
@@ -57,11 +59,15 @@ fn one_record_does_not_take_more_than_the_process_has() {
     let hash = format!("hset d t {}", unique(|n| format!("{n:x}")));
     let json = format!("json.set d $ [{}]", unique(|n| (n % 10).to_string()));
     let aliases = String::from_iter((0..9).map(|n| format!(" $ AS n{n} NUMERIC")));
+    let vectors = Vec::from_iter((0..20_000).map(|n| format!("[{n}]"))).join(",");
+    let vectors = format!("json.set d $ [{vectors}]");
+    let graph = "VECTOR HNSW 8 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2 M 512";
     for (schema, write, evicts) in [
         ("SCHEMA t TEXT".to_owned(), &hash, false),
         ("SCHEMA t TAG".to_owned(), &hash, false),
         ("SCHEMA t TAG".to_owned(), &hash, true),
         (format!("ON JSON SCHEMA{aliases}"), &json, false),
+        (format!("ON JSON SCHEMA $[*] AS v {graph}"), &vectors, false),
     ] {
         let (keyspace, index) = built_with_little_room(&schema, evicts);
         run(&keyspace, START_MS, write);
@@ -89,6 +95,37 @@ fn many_records_of_one_step_do_not_take_more_than_the_process_has() {
     assert!(pinned.built.failed.as_ref().unwrap().index.bytes() <= 4 * ROOM_BYTES);
 }
 
+#[test]
+fn small_steps_do_not_take_more_than_the_process_has_while_eviction_lags() {
+    let (keyspace, index) = built_with_little_room("SCHEMA t TAG", true);
+    for key in 0..25 {
+        let tags = Vec::from_iter((0..10_000).map(|tag| format!("{key}x{tag}"))).join(",");
+        run(&keyspace, START_MS, &format!("hset d:{key} t {tags}"));
+        index.catch_up(&keyspace);
+        assert!(index.bytes() <= 4 * ROOM_BYTES);
+    }
+    assert!(index.statistics().is_too_large());
+}
+
+#[test]
+fn replaced_vectors_count_until_their_graph_has_freed_them() {
+    let schema =
+        "ON JSON SCHEMA $[*] AS v VECTOR HNSW 8 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2 M 512";
+    let (keyspace, index) = built_with_little_room(schema, false);
+    keyspace.set_index_limit(IndexLimit::default());
+    let write_all = |round: usize| {
+        for key in 0..10 {
+            let vectors = Vec::from_iter((0..1000).map(|n| format!("[{round}{key}{n:03}]")));
+            run(&keyspace, START_MS, &format!("json.set d:{key} $ [{}]", vectors.join(",")));
+        }
+        index.current(&keyspace, true).expect("it may wait").built.failure.is_some()
+    };
+    assert!(!write_all(1));
+    let machine_bytes = keyspace.data_bytes() + 4 * ROOM_BYTES;
+    keyspace.set_index_limit(IndexLimit { machine_bytes, ..IndexLimit::default() });
+    assert!(write_all(2));
+}
+
 /// A built index without a limit, and a written key that would take tens of megabytes in it.
 fn before_a_large_record() -> (Keyspace, Arc<LiveIndex>) {
     let (keyspace, index) = built_with_little_room("SCHEMA t TAG", false);
@@ -114,26 +151,101 @@ fn a_step_stops_when_its_process_becomes_full_or_its_index_is_dropped() {
     }
 }
 
+const SEARCH: [&[u8]; 4] = [b"ft.search", b"i", b"*", b"nocontent"];
+
+fn search_within(keyspace: &Keyspace, room: Room) -> search::Result<Part> {
+    let (request, round) = (&Request::parse(&SEARCH)?, &Round::default());
+    Reading { keyspace, request, round, slots: None, now_ms: START_MS, room, may_wait: true }
+        .part(0, &|_| true)
+}
+
 #[test]
 fn a_search_indexes_later_keys_for_itself_only_within_its_room() {
     let (keyspace, index) = before_a_large_record();
     let _other_query = index.pin();
-    let request = &search::Request::parse(&[b"ft.search", b"i", b"*", b"nocontent"]).unwrap();
-    let search_within = |bytes| {
-        let (keyspace, round, room) = (&keyspace, &search::Round::default(), Room::of(bytes));
-        let reading = Reading {
-            keyspace,
-            request,
-            round,
-            slots: None,
-            now_ms: START_MS,
-            room,
-            may_wait: true,
-        };
-        reading.part(0, &|_| true).map(|part| part.waits())
+    assert_eq!(search_within(&keyspace, Room::of(ROOM_BYTES)).err(), Some(Error::TooLarge));
+    assert!(search_within(&keyspace, Room::of(1 << 30)).is_ok_and(|it| it.waits().is_none()));
+}
+
+#[test]
+fn searches_wait_for_earlier_ones_once_they_have_indexed_later_keys_for_long() {
+    let (keyspace, index) = before_a_large_record();
+    let (other_query, waits) =
+        (index.pin(), || search_within(&keyspace, Room::of(1 << 30)).unwrap().waits());
+    assert_eq!(waits(), None);
+    assert!((0..50).any(|_| matches!(waits(), Some(Wait::Building(_)))));
+    drop(other_query);
+    assert_eq!((waits(), index.statistics().documents), (None, 1));
+}
+
+/// The reply to a round of a transaction that has written nothing.
+fn on_draft(keyspace: &Keyspace, moment: Moment, command: &[&[u8]]) -> resp::Reply<'static> {
+    let (own, mut round) = (Keyspace::new(1), Round::default());
+    own.edit_catalog(|it| it.clone_from(&keyspace.catalog()));
+    round.moment = moment;
+    let (round, overlay) =
+        (round.encode(), Overlay { keyspace: &own, db: 0, base: Some((0, vec![])) });
+    let args = [&[b"ringfort.search-all", &round[..]], command].concat();
+    part_of_draft(keyspace, &overlay, &args, START_MS).0
+}
+
+#[test]
+fn a_search_in_a_transaction_is_put_off_instead_of_indexing_many_later_keys() {
+    let (keyspace, index) = before_a_large_record();
+    let _other_query = index.pin();
+    assert_eq!(on_draft(&keyspace, Moment::Briefly, &SEARCH), Error::TooLong.into());
+    assert!(index.notes.lock().bypassing.is_zero());
+}
+
+#[test]
+fn the_kept_moments_have_a_limit_together() {
+    let (keyspace, index) = before_a_large_record();
+    keyspace.set_index_limit(IndexLimit { copies_bytes: 100 << 10, ..IndexLimit::default() });
+    let (_other_query, is_done) = (index.pin(), |moment| {
+        !matches!(on_draft(&keyspace, moment, &SEARCH), resp::Reply::Error(_))
+    });
+    let kept = (0..100).take_while(|number| is_done(Moment::Keep(*number))).count();
+    assert!((2..10).contains(&kept), "{kept}");
+    assert!(is_done(Moment::Release(0)) && is_done(Moment::Keep(100)));
+}
+
+#[test]
+fn overlapping_indexes_scan_slots_again_instead_of_copying_too_many_keys() {
+    const COPIES_BYTES: usize = 64 << 10;
+    let keyspace = Keyspace::new(1);
+    keyspace.keep_indexes(|| {});
+    keyspace.set_index_limit(IndexLimit { copies_bytes: COPIES_BYTES, ..IndexLimit::default() });
+    (0..5).for_each(|n| run(&keyspace, START_MS, &format!("ringfort.index put {n} SCHEMA t TAG")));
+    let indexes = keyspace.live_indexes();
+    let documents = || {
+        indexes.iter().for_each(|index| while index.catch_up(&keyspace) {});
+        assert_eq!(keyspace.indexes.copied_bytes.load(Ordering::Relaxed), 0);
+        Vec::from_iter(indexes.iter().map(|index| index.statistics().documents))
     };
-    assert!(matches!(search_within(ROOM_BYTES), Err(Error::TooLarge)));
-    assert!(matches!(search_within(1 << 30), Ok(None)));
+    let noted = || Vec::from_iter(indexes.iter().map(|it| it.notes.lock().changed.len()));
+    assert_eq!(documents(), [0; 5]);
+    (0..2000).for_each(|key| run(&keyspace, START_MS, &format!("hset d:{key} t a")));
+    assert!(noted()[0] == 2000 && noted()[1..].iter().sum::<usize>() < COPIES_BYTES / 96);
+    assert_eq!(documents(), [2000; 5]);
+    (0..1500).for_each(|key| run(&keyspace, START_MS, &format!("del d:{key}")));
+    assert_eq!(documents(), [500; 5]);
+
+    // Small entries never get that far.
+    for key in 0..1500 {
+        run(&keyspace, START_MS, &format!("hset d:{key} t a"));
+        keyspace.relieve_indexes();
+        assert!(!indexes.iter().any(|index| index.has_replaced_slots()));
+    }
+}
+
+#[test]
+fn the_name_of_a_key_counts_before_it_is_copied() {
+    let (keyspace, index) = built_with_little_room("SCHEMA t TAG", false);
+    let name = "k".repeat(5 * ROOM_BYTES);
+    run(&keyspace, START_MS, &format!("hset {name} t a"));
+    let pinned = index.current(&keyspace, true).expect("it may wait");
+    assert_eq!(pinned.built.failed.as_ref().unwrap().index.bytes(), 0);
+    assert!(pinned.built.failure.as_ref().unwrap().large_key.is_none());
 }
 
 #[test]
@@ -163,7 +275,7 @@ fn an_index_that_is_being_built_is_described_during_a_step() {
     keyspace.set_index_limit(IndexLimit::default());
     index.step(&keyspace, Arc::get_mut(&mut index.built.lock()).unwrap(), QUICK_WEIGHT);
     let _step = index.built.lock();
-    let request = &search::Request::parse(&[b"ft.info", b"i"]).unwrap();
+    let request = &Request::parse(&[b"ft.info", b"i"]).unwrap();
     let (now_ms, protocol) = (START_MS, resp::Protocol::Resp2);
     let info = crate::QuickSearch { db: 0, request, now_ms, protocol, may_read: &|_| true };
     let reply = keyspace.search_quickly(&info);
