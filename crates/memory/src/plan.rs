@@ -41,6 +41,8 @@ pub struct Demand {
     pub bytes_max: usize,
     /// By how much its data have been larger since its checkpoint.
     pub shrunk_bytes: usize,
+    /// One of its indexes has not fitted, and waits for room.
+    pub awaits_room: bool,
     /// The replies that it keeps for other nodes.
     pub kept_bytes: usize,
     /// `None`: it has the current data of its shard.
@@ -80,7 +82,8 @@ pub struct Plan {
     pub(crate) needs_gaps_back: bool,
     /// By how much the data of each replica may grow, if all do; 0: the process is full.
     pub growth_bytes: usize,
-    /// A replica with more [`Demand::shrunk_bytes`] has to make a checkpoint, or it would soon stop all growth.
+    /// A replica with more [`Demand::shrunk_bytes`] has to make a checkpoint, or it would soon stop all growth, or keep
+    /// room from an index.
     pub shrunk_bytes_max: usize,
     /// How many replicas there are; at least 1.
     pub replicas: usize,
@@ -136,7 +139,8 @@ impl Plan {
         let shrunk: usize = replicas.iter().filter(|_| count > 1).map(|it| it.shrunk_bytes).sum();
         let slack = limit / REPLAY_ONE_IN;
         let room = room.min(data_max.saturating_sub(data + shrunk.saturating_sub(slack)));
-        let is_replay_tight = count > 1 && data + shrunk + slack > data_max;
+        let is_awaited = shrunk > slack && replicas.iter().any(|it| it.awaits_room);
+        let is_replay_tight = is_awaited || (count > 1 && data + shrunk + slack > data_max);
         let target = wanted.map_or(limit, |(_, advised)| advised.min(limit));
         let work_bytes = (target / WORK_ONE_IN).max(WORK_BYTES_MIN);
         // Half of what is left when the data have reached `maxmemory`.
@@ -323,6 +327,18 @@ mod tests {
         let [before, after] = [750, 0].map(with_shrunk);
         assert_eq!((before.is_full(), before.shrunk_bytes_max), (true, 32 * MB));
         assert_eq!((after.is_full(), after.shrunk_bytes_max), (false, usize::MAX));
+    }
+
+    #[test]
+    fn an_index_that_waits_for_room_hurries_the_checkpoints_that_keep_some() {
+        let shrunk_bytes_max = |(mb, awaits_room): (usize, bool)| {
+            let shrunk = Demand { shrunk_bytes: mb * MB, ..demand(0, 0) };
+            let replicas = [shrunk, Demand { awaits_room, ..demand(60, 0) }];
+            let usage = Usage::of_process(1024 * MB, 200 * MB);
+            Plan::of(usage, &replicas, (0, 0), &mut None).shrunk_bytes_max
+        };
+        let limits = [(300, true), (300, false), (50, true)].map(shrunk_bytes_max);
+        assert_eq!(limits, [32 * MB, usize::MAX, usize::MAX]);
     }
 
     #[test]

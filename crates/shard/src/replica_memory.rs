@@ -36,8 +36,8 @@ pub(crate) struct ReplicaMemory {
 impl Tenant for ReplicaMemory {
     fn demand(&self) -> Demand {
         let (bytes, bytes_max) = (self.keyspace.memory_bytes(), self.data_bytes_max());
-        let own =
-            Demand { bytes, bytes_max, kept_bytes: self.witness.bytes(), ..Demand::default() };
+        let (kept_bytes, awaits_room) = (self.witness.bytes(), self.keyspace.has_failed_index());
+        let own = Demand { bytes, bytes_max, kept_bytes, awaits_room, ..Demand::default() };
         let Some(group) = self.group.get() else { return own };
         let mut catch_up = self.catch_up.lock();
         catch_up.note(Sample::of(group, self.keyspace.last_now_ms()));
