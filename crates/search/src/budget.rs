@@ -138,6 +138,14 @@ impl Budget {
         if self.until.is_some_and(Deadline::has_passed) { Err(Error::TooLong) } else { Ok(()) }
     }
 
+    /// Runs `work` while so many bytes are held. They count only for the room, which depends on the machine.
+    pub(crate) fn holding<T>(&self, bytes: usize, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.take_room(bytes)?;
+        let result = work();
+        self.room_bytes.set(self.room_bytes.get() + bytes);
+        result
+    }
+
     /// The steps that are left.
     pub(crate) fn left(&self) -> u64 {
         self.steps.get()

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use crate::arguments::double;
 use crate::budget::Budget;
-use crate::error::shown;
+use crate::error::{Error, shown};
 use crate::geo::Point;
 use crate::index::Growth;
 use crate::record::{Datum, Record};
@@ -19,6 +19,10 @@ const UNCOUNTED_BYTES_MAX: usize = 256 << 10;
 
 /// What a selected value takes: itself, and its place in a [`Content`].
 const DATUM_BYTES: usize = size_of::<Datum<'_>>() + size_of::<Cow<'_, [u8]>>();
+
+/// The memory of a FILTER at its first attempt, and how much more each further one gets.
+const FILTER_BYTES_MIN: usize = 64 << 10;
+const FILTER_GROWTH: usize = 2;
 
 /// See the module's documentation.
 pub(crate) struct Document<'r> {
@@ -48,11 +52,13 @@ impl<'r> Document<'r> {
         record: &'r dyn Record,
         growth: &mut Growth<'_>,
     ) -> Result<Option<Document<'r>>, Failure> {
-        let mut first = |path: &[u8]| first_of(&select(record, path, growth).unwrap_or_default());
-        if !passes_filter(definition, key, &mut first) {
+        if !passes_filter(definition, key, record, growth) {
             return Ok(None);
         }
-        let given = definition.score_field.as_ref().and_then(|path| first(path).as_number());
+        let given = definition
+            .score_field
+            .as_ref()
+            .and_then(|path| first(record, path, growth).as_number());
         let mut fields = Vec::with_capacity(definition.fields.len());
         for (position, field) in definition.fields.iter().enumerate() {
             let Some(data) = select(record, &field.path, growth) else { return Ok(None) };
@@ -71,7 +77,7 @@ pub(crate) fn is_admitted(definition: &Definition, key: &[u8], record: &dyn Reco
         let data = record.select(&field.path);
         data.is_empty() || content(field, data, definition.key_type).is_ok()
     };
-    passes_filter(definition, key, &mut |path| first_of(&record.select(path)))
+    passes_filter(definition, key, record, &mut Growth::new(&mut |_| true))
         && definition.fields.iter().all(is_valid)
 }
 
@@ -93,31 +99,57 @@ fn select<'r>(
     growth: &mut Growth<'_>,
 ) -> Option<Vec<Datum<'r>>> {
     if record.bytes() > UNCOUNTED_BYTES_MAX {
-        return growth.take(record.count(path) * DATUM_BYTES).map(|()| record.select(path));
+        let (values, copied_bytes) = record.count(path);
+        return growth.take(values * DATUM_BYTES + copied_bytes).map(|()| record.select(path));
     }
     let data = record.select(path);
-    let count = |datum: &Datum<'_>| if let Datum::Array(items) = datum { items.len() } else { 1 };
-    growth.take(data.iter().map(count).sum::<usize>() * DATUM_BYTES).map(|()| data)
+    growth.take(data.iter().map(bytes_of).sum()).map(|()| data)
 }
 
-fn first_of(data: &[Datum<'_>]) -> Value {
-    data.first().and_then(Value::of_datum).unwrap_or_default()
+fn bytes_of(datum: &Datum<'_>) -> usize {
+    match datum {
+        Datum::Array(items) => {
+            Datum::ARRAY_VALUES * DATUM_BYTES + items.iter().map(bytes_of).sum::<usize>()
+        }
+        Datum::Text(Cow::Owned(text)) => DATUM_BYTES + text.len(),
+        _ => DATUM_BYTES,
+    }
 }
 
-/// `first` returns the first value at a path of the record.
+/// A copy of the first value at a path; null if `growth` refuses its memory.
+fn first(record: &dyn Record, path: &[u8], growth: &mut Growth<'_>) -> Value {
+    let data = select(record, path, growth).unwrap_or_default();
+    let bytes = if let Some(Datum::Text(text)) = data.first() { text.len() } else { 0 };
+    growth.take(bytes).and(data.first()).and_then(Value::of_datum).unwrap_or_default()
+}
+
+/// `false` also if `growth` refuses the memory for finding that out.
 fn passes_filter(
     definition: &Definition,
     key: &[u8],
-    first: &mut dyn FnMut(&[u8]) -> Value,
+    record: &dyn Record,
+    growth: &mut Growth<'_>,
 ) -> bool {
     let Some((filter, _)) = &definition.filter else { return true };
     let mut row = Row::default();
     for name in filter.properties() {
         let path = definition.field(name).map_or(name, |(_, field)| &field.path);
-        let value = if **name == *b"__key" { Value::text(key) } else { first(path) };
+        let value =
+            if **name == *b"__key" { Value::text(key) } else { first(record, path, growth) };
+        // Many names may lead to one long text.
+        let mut texts =
+            row.cells.iter().map(|(_, it)| it).filter(|it| matches!(it, Value::Text(_)));
+        let value = texts.find(|it| **it == value).cloned().unwrap_or(value);
         row.set(name, value);
     }
-    filter.evaluate(&row, &Budget::counted()).is_ok_and(|value| value.is_true())
+    let mut bytes = FILTER_BYTES_MIN;
+    while growth.borrow(bytes).is_some() {
+        match filter.evaluate(&row, &Budget::counted().within(bytes)) {
+            Err(Error::TooLarge) => bytes *= FILTER_GROWTH,
+            value => return value.is_ok_and(|value| value.is_true()),
+        }
+    }
+    false
 }
 
 fn content<'r>(

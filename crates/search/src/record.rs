@@ -15,9 +15,10 @@ pub trait Record {
     /// The value of a hash's field, or the values at a JSON path.
     fn select(&self, path: &[u8]) -> Vec<Datum<'_>>;
 
-    /// About how many values [`Record::select`] returns, with the items of arrays. It copies none of them.
-    fn count(&self, _path: &[u8]) -> usize {
-        1
+    /// About how many values [`Record::select`] returns, with the items of arrays, and how many bytes of text it copies
+    /// for them. It copies nothing itself.
+    fn count(&self, _path: &[u8]) -> (usize, usize) {
+        (1, 0)
     }
 
     /// The values at a JSON path as JSON text: an array of all of them, or only the first. `None`: there are none.
@@ -53,6 +54,9 @@ pub enum Datum<'r> {
 }
 
 impl Datum<'_> {
+    /// An array counts as so many values beside its items: it is one itself, and has room for more.
+    pub const ARRAY_VALUES: usize = 3;
+
     pub(crate) fn as_number(&self) -> Option<f64> {
         match self {
             Datum::Integer(number) => Some(*number as f64),

@@ -55,8 +55,8 @@ impl Record for Stored {
         }
     }
 
-    fn count(&self, path: &[u8]) -> usize {
-        let Value::Object(Object::Json(document)) = self.packed.value() else { return 1 };
+    fn count(&self, path: &[u8]) -> (usize, usize) {
+        let Value::Object(Object::Json(document)) = self.packed.value() else { return (1, 0) };
         json::count(document, path)
     }
 

@@ -7,6 +7,7 @@ use super::document::Document;
 use super::node::Node;
 use super::path::Path;
 use super::print;
+use super::text::Text;
 use crate::budget::{BYTES_MAX, Budget};
 
 /// The steps of one path beyond those that its document's size allows. Indexing has no client to refuse.
@@ -34,7 +35,9 @@ pub(crate) fn select<'d>(document: &'d Document, path: &[u8]) -> Vec<Datum<'d>> 
     let (nodes, effort) = (nodes(document, path, &budget), document.effort(&budget));
     let datum = |node: &'d Node| match node {
         Node::Array(items) => {
-            effort.visit(items.len()).map(|()| Datum::Array(items.iter().map(item).collect()))
+            effort.visit(items.len())?;
+            effort.spend_work(items.iter().map(copied_bytes).sum())?;
+            Ok(Datum::Array(items.iter().map(item).collect()))
         }
         // A path may select one text many times, and each would be split into words.
         Node::Text(text) => effort.spend_work(text.len()).map(|()| item(node)),
@@ -43,10 +46,22 @@ pub(crate) fn select<'d>(document: &'d Document, path: &[u8]) -> Vec<Datum<'d>> 
     nodes.into_iter().map(datum).collect::<Result<_, _>>().unwrap_or_default()
 }
 
-/// How many values a path has, with the items of arrays.
-pub(crate) fn count(document: &Document, path: &[u8]) -> usize {
-    let count = |node: &Node| if let Node::Array(items) = node { items.len() } else { 1 };
-    nodes(document, path, &budget()).into_iter().map(count).sum()
+/// How many values a path has, with the items of arrays, and the bytes of text that [`select`] copies for them.
+pub(crate) fn count(document: &Document, path: &[u8]) -> (usize, usize) {
+    let budget = budget();
+    let (nodes, effort) = (nodes(document, path, &budget), document.effort(&budget));
+    let count = |node: &Node| match node {
+        Node::Array(items) => effort
+            .visit(items.len())
+            .ok()
+            .map(|()| (Datum::ARRAY_VALUES + items.len(), items.iter().map(copied_bytes).sum())),
+        other => Some((1, copied_bytes(other))),
+    };
+    nodes.into_iter().map_while(count).fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1))
+}
+
+fn copied_bytes(node: &Node) -> usize {
+    if let Node::Text(text @ Text::Long(_)) = node { text.len() } else { 0 }
 }
 
 fn item(node: &Node) -> Datum<'_> {

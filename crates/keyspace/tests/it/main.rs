@@ -13,6 +13,7 @@ mod generator;
 mod growth;
 mod hashes;
 mod in_flight;
+mod index_memory;
 mod json;
 mod large;
 mod levels;

@@ -87,8 +87,8 @@ impl Function {
         }
     }
 
-    pub(super) fn call(&self, values: &[Value], budget: &Budget) -> Result<Value> {
-        let bytes: usize = values.iter().map(Value::bytes).sum();
+    /// Fails if its arguments, or the first of them, have too many bytes.
+    pub(super) fn check_size(&self, bytes: usize) -> Result<()> {
         if bytes > TEXT_BYTES_MAX {
             return Err(format!(
                 "ERR the arguments of '{}' are longer than 16 MB: shorten them",
@@ -96,6 +96,11 @@ impl Function {
             )
             .into());
         }
+        Ok(())
+    }
+
+    pub(super) fn call(&self, values: &[Value], budget: &Budget) -> Result<Value> {
+        let bytes: usize = values.iter().map(Value::bytes).sum();
         // A text may be compared with the second argument at each of its bytes.
         let per_byte = if matches!(self.name, "contains" | "split") {
             1 + values[1..].iter().map(Value::bytes).sum::<usize>() / 16

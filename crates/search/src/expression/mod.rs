@@ -17,6 +17,9 @@ use crate::wire::Bytes;
 /// The steps of one operation.
 const OPERATION_STEPS: u64 = 20;
 
+/// A function has its arguments, a result of about their size that grows, and the copy of that in its value.
+const CALL_COPIES: usize = 4;
+
 /// See the module's documentation.
 #[derive(Debug)]
 pub(crate) enum Expression {
@@ -86,7 +89,11 @@ impl Expression {
                         (Operator::Or, true) | (Operator::And, false) => {
                             Value::of_bool(value.is_true())
                         }
-                        _ => operator.apply(&value, &operand.evaluate(row, budget)?)?,
+                        _ => {
+                            let operand =
+                                budget.holding(value.bytes(), || operand.evaluate(row, budget))?;
+                            operator.apply(&value, &operand)?
+                        }
                     };
                 }
                 value
@@ -96,8 +103,14 @@ impl Expression {
                 arguments[chosen].evaluate(row, budget)?
             }
             Expression::Call(function, arguments) => {
-                let values = arguments.iter().map(|argument| argument.evaluate(row, budget));
-                function.call(&values.collect::<Result<Vec<Value>>>()?, budget)?
+                let (mut values, mut bytes) = (Vec::with_capacity(arguments.len()), 0);
+                for argument in arguments {
+                    let value = budget.holding(bytes, || argument.evaluate(row, budget))?;
+                    bytes += value.bytes();
+                    function.check_size(bytes)?;
+                    values.push(value);
+                }
+                budget.holding(CALL_COPIES * bytes, || function.call(&values, budget))?
             }
         };
         budget.spend(value.bytes() as u64 / 4)?;

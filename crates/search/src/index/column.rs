@@ -18,6 +18,9 @@ const NUMBER_BYTES: usize = 20;
 /// A word of a cell while its record is indexed: in the growing cell, in a sorted copy, and among all cells.
 const CELL_WORD_BYTES: usize = 5 * size_of::<u32>();
 
+/// A whole text may be one word, which is copied without its escapes, in lower case, and into the dictionary.
+const WORD_COPIES: usize = 4;
+
 /// See the module's documentation.
 pub(crate) struct Column {
     values: Values,
@@ -60,6 +63,9 @@ impl Column {
             set_member(&mut self.present, id, content.is_some());
         }
         let (old, is_present, mut cell) = (old.unwrap_or_default(), content.is_some(), Vec::new());
+        if let Some(Content::Texts(texts) | Content::Tags(texts)) = &content {
+            growth.borrow(WORD_COPIES * texts.iter().map(|text| text.len()).max().unwrap_or(0))?;
+        }
         let mut intern = |dictionary: &mut Dictionary, word: &[u8]| {
             let (number, bytes) = dictionary.intern(word);
             growth.take(bytes + CELL_WORD_BYTES).map(|()| number)

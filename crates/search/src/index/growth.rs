@@ -31,6 +31,14 @@ impl<'g> Growth<'g> {
         (!self.is_refused).then_some(())
     }
 
+    /// The same for bytes that are freed before it is asked again.
+    pub(crate) fn borrow(&mut self, bytes: usize) -> Option<()> {
+        let before = self.bytes;
+        let taken = self.take(bytes);
+        self.bytes = before;
+        taken
+    }
+
     pub(crate) fn is_refused(&self) -> bool {
         self.is_refused
     }

@@ -261,6 +261,9 @@ impl Index {
         let mut contents = document.into_iter().flat_map(|document| document.fields).peekable();
         let (mut old, mut cells) = (before.iter().peekable(), Vec::new());
         for (position, column) in self.columns.iter_mut().enumerate() {
+            if growth.is_refused() {
+                break;
+            }
             let content = contents.next_if(|(of, _)| *of == position).map(|(_, content)| content);
             let old = old.next_if(|(of, _)| *of == position).map(|(_, cell)| cell);
             let field = &self.definition.fields[position];
