@@ -22,6 +22,10 @@ const QUICK_STEPS: u64 = 4_000_000;
 /// Bytes of results, and of the sets from which they are computed.
 const BYTES_MAX: usize = 512 << 20;
 
+/// The values that the levels of one expression hold at once. No level counts for more than a quarter of this, since
+/// only a property can be longer, and that is not copied.
+const HELD_BYTES_MAX: usize = 64 << 20;
+
 /// The steps and the time of a query for which writes wait. They wait for such queries of all clients in turn.
 const BRIEF_STEPS: u64 = 8_000_000;
 const VERY_BRIEF_STEPS: u64 = BRIEF_STEPS / 32;
@@ -66,6 +70,8 @@ pub struct Budget {
     until: Option<Deadline>,
     /// What is left of the memory that its caller has for it.
     room_bytes: Cell<usize>,
+    /// What is left of [`HELD_BYTES_MAX`].
+    held_bytes: Cell<usize>,
     is_cancelled: Option<Box<dyn Fn() -> bool>>,
 }
 
@@ -106,7 +112,8 @@ impl Budget {
     /// The same without the clock, for what all replicas have to agree on.
     pub(crate) fn counted() -> Budget {
         let (steps, bytes) = (Cell::new(STEPS_MAX), Cell::new(BYTES_MAX));
-        Budget { steps, bytes, until: None, room_bytes: Cell::new(usize::MAX), is_cancelled: None }
+        let (room_bytes, held_bytes) = (Cell::new(usize::MAX), Cell::new(HELD_BYTES_MAX));
+        Budget { steps, bytes, until: None, room_bytes, held_bytes, is_cancelled: None }
     }
 
     /// A few milliseconds, for a first attempt that is repeated elsewhere if it needs more.
@@ -138,10 +145,16 @@ impl Budget {
         if self.until.is_some_and(Deadline::has_passed) { Err(Error::TooLong) } else { Ok(()) }
     }
 
-    /// Runs `work` while so many bytes are held. They count only for the room, which depends on the machine.
+    /// Runs a part of an expression while so many bytes of its other values are held.
     pub(crate) fn holding<T>(&self, bytes: usize, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let before = self.held_bytes.get();
+        let left = before.checked_sub(bytes.min(HELD_BYTES_MAX / 4)).ok_or(
+            "ERR the expression holds more than 64 MB of values at once: nest fewer long texts in it",
+        )?;
         self.take_room(bytes)?;
+        self.held_bytes.set(left);
         let result = work();
+        self.held_bytes.set(before);
         self.room_bytes.set(self.room_bytes.get() + bytes);
         result
     }

@@ -106,3 +106,16 @@ fn no_path_that_selects_one_value_many_times_takes_more() {
         assert!(count_failures(&["json.set", "k", "$", &document], ("JSON", "$..a..a..t"), 1) > 0);
     }
 }
+
+#[test]
+fn no_filter_takes_much_while_the_keys_of_its_index_are_deleted() {
+    let mut world = World::new(1);
+    world.run(&[b"hset", b"k", b"t", "a".repeat(8 * MB).as_bytes()]);
+    for (depth, is_admitted) in [(25, false), (2, true)] {
+        let filter = format!("{}1{}", "upper(@t)!=(".repeat(depth), ")".repeat(depth));
+        world.words(&format!("ringfort.index put i FILTER {filter} SCHEMA t TAG"));
+        let (peak, _) = peak_bytes(|| world.words("ringfort.delete-indexed i"));
+        assert!(peak < 100 * MB, "{} MB", peak / MB);
+        assert_eq!(world.words("exists k"), Reply::Integer((!is_admitted).into()));
+    }
+}
