@@ -38,10 +38,6 @@ impl Record for Stored {
         Vec::from_iter(field.map(|field| Datum::Text(RECORDS[self.0][field].as_bytes().into())))
     }
 
-    fn print(&self, _: &[u8], _: bool) -> Option<Vec<u8>> {
-        None
-    }
-
     fn each_field(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
         FIELDS
             .iter()

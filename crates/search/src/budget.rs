@@ -155,7 +155,7 @@ impl Budget {
         self.held_bytes.set(left);
         let result = work();
         self.held_bytes.set(before);
-        self.room_bytes.set(self.room_bytes.get() + bytes);
+        self.return_room(bytes);
         result
     }
 
@@ -180,9 +180,14 @@ impl Budget {
         Ok(())
     }
 
+    /// Undoes [`Budget::take_room`].
+    pub(crate) fn return_room(&self, bytes: usize) {
+        self.room_bytes.set(self.room_bytes.get().saturating_add(bytes));
+    }
+
     /// Returns bytes that are no longer kept.
     pub(crate) fn release(&self, bytes: usize) {
-        self.room_bytes.set(self.room_bytes.get().saturating_add(bytes));
+        self.return_room(bytes);
         self.bytes.set(self.bytes.get() + bytes);
     }
 }

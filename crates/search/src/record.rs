@@ -21,8 +21,22 @@ pub trait Record {
         (1, 0)
     }
 
+    /// The first of them. An array needs only its first item. Unlike [`Record::select`], it fails if the path costs too
+    /// much.
+    fn first(&self, path: &[u8]) -> Result<Option<Datum<'_>>> {
+        Ok(self.select(path).into_iter().next())
+    }
+
     /// The values at a JSON path as JSON text: an array of all of them, or only the first. `None`: there are none.
-    fn print(&self, path: &[u8], all: bool) -> Option<Vec<u8>>;
+    /// `keep` is told the length of each, and may stop it.
+    fn print(
+        &self,
+        _path: &[u8],
+        _all: bool,
+        _keep: &mut dyn FnMut(usize) -> Result<()>,
+    ) -> Result<Option<Vec<u8>>> {
+        Ok(None)
+    }
 
     /// Visits the fields of a hash.
     fn each_field(&self, visit: &mut dyn FnMut(&[u8], &[u8]));

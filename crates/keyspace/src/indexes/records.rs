@@ -60,9 +60,21 @@ impl Record for Stored {
         json::count(document, path)
     }
 
-    fn print(&self, path: &[u8], all: bool) -> Option<Vec<u8>> {
-        let Value::Object(Object::Json(document)) = self.packed.value() else { return None };
-        json::print_selected(document, path, all)
+    fn first(&self, path: &[u8]) -> search::Result<Option<Datum<'_>>> {
+        match self.packed.value() {
+            Value::Object(Object::Json(document)) => json::first(document, path),
+            _ => Ok(self.select(path).pop()),
+        }
+    }
+
+    fn print(
+        &self,
+        path: &[u8],
+        all: bool,
+        keep: &mut dyn FnMut(usize) -> search::Result<()>,
+    ) -> search::Result<Option<Vec<u8>>> {
+        let Value::Object(Object::Json(document)) = self.packed.value() else { return Ok(None) };
+        json::print_selected(document, (path, all), keep)
     }
 
     fn each_field(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {

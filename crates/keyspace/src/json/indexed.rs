@@ -1,14 +1,15 @@
-//! What an index reads of a document. A path that is malformed, or costs too much, selects nothing.
+//! What an index reads of a document. A path that is malformed selects nothing. So does one that costs too much, except
+//! in a query, which then fails.
 
 use resp::Reply;
-use search::Datum;
+use search::{Datum, Error};
 
 use super::document::Document;
 use super::node::Node;
 use super::path::Path;
 use super::print;
 use super::text::Text;
-use crate::budget::{BYTES_MAX, Budget};
+use crate::budget::Budget;
 
 /// The steps of one path beyond those that its document's size allows. Indexing has no client to refuse.
 const STEPS_MAX: u64 = 1 << 20;
@@ -24,15 +25,20 @@ pub(crate) fn check_path(path: &[u8]) -> Result<(), Reply<'static>> {
     Path::parse(path, &budget()).map(drop)
 }
 
-fn nodes<'d>(document: &'d Document, path: &[u8], budget: &Budget) -> Vec<&'d Node> {
-    let select = |path: Path| path.select(&document.root, &document.effort(budget)).ok();
-    Path::parse(path, budget).ok().and_then(select).unwrap_or_default()
+fn nodes<'d>(
+    document: &'d Document,
+    path: &[u8],
+    budget: &Budget,
+) -> search::Result<Vec<&'d Node>> {
+    let Ok(path) = Path::parse(path, budget) else { return Ok(Vec::new()) };
+    path.select(&document.root, &document.effort(budget)).map_err(|_| Error::TooLong)
 }
 
 /// The values at a path.
 pub(crate) fn select<'d>(document: &'d Document, path: &[u8]) -> Vec<Datum<'d>> {
     let budget = budget();
-    let (nodes, effort) = (nodes(document, path, &budget), document.effort(&budget));
+    let (nodes, effort) =
+        (nodes(document, path, &budget).unwrap_or_default(), document.effort(&budget));
     let datum = |node: &'d Node| match node {
         Node::Array(items) => {
             effort.visit(items.len())?;
@@ -49,7 +55,8 @@ pub(crate) fn select<'d>(document: &'d Document, path: &[u8]) -> Vec<Datum<'d>> 
 /// How many values a path has, with the items of arrays, and the bytes of text that [`select`] copies for them.
 pub(crate) fn count(document: &Document, path: &[u8]) -> (usize, usize) {
     let budget = budget();
-    let (nodes, effort) = (nodes(document, path, &budget), document.effort(&budget));
+    let (nodes, effort) =
+        (nodes(document, path, &budget).unwrap_or_default(), document.effort(&budget));
     let count = |node: &Node| match node {
         Node::Array(items) => effort
             .visit(items.len())
@@ -76,18 +83,31 @@ fn item(node: &Node) -> Datum<'_> {
     }
 }
 
-/// The first value at a path as JSON text, or an array of all.
-pub(crate) fn print_selected(document: &Document, path: &[u8], all: bool) -> Option<Vec<u8>> {
-    let nodes = nodes(document, path, &budget());
-    if !all {
-        return print::text(nodes.first()?).ok();
-    }
-    let mut text = Vec::new();
+/// The first value at a path, for a query. An array has only its first item.
+pub(crate) fn first<'d>(document: &'d Document, path: &[u8]) -> search::Result<Option<Datum<'d>>> {
+    let datum = |node: &&'d Node| match node {
+        Node::Array(items) => Datum::Array(items.iter().take(1).map(item).collect()),
+        other => item(other),
+    };
+    Ok(nodes(document, path, &budget())?.first().map(datum))
+}
+
+/// The same as JSON text, or an array of all values. `keep` is told the length of each.
+pub(crate) fn print_selected(
+    document: &Document,
+    (path, all): (&[u8], bool),
+    keep: &mut dyn FnMut(usize) -> search::Result<()>,
+) -> search::Result<Option<Vec<u8>>> {
+    let (nodes, mut text) = (nodes(document, path, &budget())?, Vec::new());
     for node in &nodes {
-        (text.len() <= document.heap_bytes + BYTES_MAX).then_some(())?;
+        let printed = print::text(node).map_err(|_| Error::TooLong)?;
+        keep(printed.len())?;
+        if !all {
+            return Ok(Some(printed));
+        }
         text.push(if text.is_empty() { b'[' } else { b',' });
-        text.extend(print::text(node).ok()?);
+        text.extend(printed);
     }
     text.push(b']');
-    (!nodes.is_empty()).then_some(text)
+    Ok((!nodes.is_empty()).then_some(text))
 }

@@ -41,7 +41,7 @@ use crate::access::View;
 use crate::command::{Arg, ArgKind, Command, Group, Keys, Spec, level};
 use crate::psync::Repeat;
 pub(crate) use document::Document;
-pub(crate) use indexed::{check_path, count, print_selected, select};
+pub(crate) use indexed::{check_path, count, first, print_selected, select};
 
 /// The family's rows; each is defined next to its handler.
 pub(crate) static COMMANDS: &[Command] = &[

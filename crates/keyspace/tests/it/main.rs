@@ -22,6 +22,7 @@ mod moves;
 mod parts;
 mod payloads;
 mod pins;
+mod query_memory;
 mod random_log;
 mod repeated_modules;
 mod replicas;

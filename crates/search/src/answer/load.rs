@@ -211,7 +211,10 @@ impl Columns {
         }
         if self.has_all_fields {
             let named = row.cells.len();
-            loader.record()?.each_field(&mut |name, value| match row.cells[..named]
+            let record = loader.record()?;
+            matched.budget.take_room(record.bytes())?;
+            matched.budget.return_room(record.bytes());
+            record.each_field(&mut |name, value| match row.cells[..named]
                 .iter_mut()
                 .find(|(known, _)| **known == *name)
             {
@@ -304,19 +307,27 @@ impl<'l> Loader<'l> {
         let record = self.record()?;
         // A path may look at all of its document.
         budget.spend(SELECT_STEPS + if is_json { record.bytes() as u64 / 16 } else { 0 })?;
-        let printed = |all| record.print(&path.path, all).map(Value::text);
-        let data = if path.form == Form::All { Vec::new() } else { record.select(&path.path) };
-        let first = match (data.first(), path.form) {
+        let printed = |all| {
+            let mut kept_bytes = 0;
+            let text = record.print(&path.path, all, &mut |bytes| {
+                kept_bytes += bytes;
+                budget.keep(bytes)
+            })?;
+            budget.release(kept_bytes);
+            Result::Ok(text.map(Value::text))
+        };
+        let datum = if path.form == Form::All { None } else { record.first(&path.path)? };
+        let first = match (datum.as_ref(), path.form) {
             (Some(Datum::Array(items)), Form::Sorted(_)) => items.first(),
             (first, _) => first,
         };
         let value = match (first, path.form) {
-            (_, Form::All) => printed(true),
+            (_, Form::All) => printed(true)?,
             (None, _) => None,
             (Some(Datum::Integer(number)), Form::Shown)
                 if number.unsigned_abs() as f64 >= EXACT_MAX =>
             {
-                printed(false)
+                printed(false)?
             }
             (Some(Datum::Text(text)), _) if path.numeric.is_some() => {
                 let number =
@@ -326,7 +337,9 @@ impl<'l> Loader<'l> {
             (Some(Datum::Text(text)), Form::Folded | Form::Sorted(true)) => {
                 Some(Value::text(lower(text)))
             }
-            (Some(datum), _) => Value::of_datum(datum).or_else(|| printed(false)),
+            (Some(datum), _) => {
+                Value::of_datum(datum).map_or_else(|| printed(false), |it| Ok(Some(it)))?
+            }
         };
         let bytes = value.as_ref().map_or(0, Value::bytes);
         budget.keep(bytes)?;

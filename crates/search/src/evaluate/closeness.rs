@@ -10,6 +10,9 @@ use crate::query::{Closeness, Node};
 /// The distance between two texts of one field, as in Redis.
 const GAP_WORDS: u64 = 100;
 
+/// A list of places begins with room for so many.
+const PLACES_MIN: usize = 4;
+
 /// An operand as its terms. It stands wherever one of them does.
 pub(super) type Operand = Vec<usize>;
 
@@ -65,7 +68,24 @@ impl Evaluation<'_> {
             }
             passed.extend(is_close.then_some(id));
         }
+        self.release_places(&places);
         Ok(ascending(passed))
+    }
+
+    /// Makes room for more places. Each operand of a query may stand at every word of a text.
+    fn reserve_places(&self, places: &mut Vec<u64>, more: usize) -> Result<()> {
+        let (needed, before) = (places.len() + more, places.capacity());
+        if needed > before {
+            let capacity = needed.max(2 * before).max(PLACES_MIN);
+            self.budget.keep((capacity - before) * size_of::<u64>())?;
+            places.reserve_exact(capacity - places.len());
+        }
+        Ok(())
+    }
+
+    /// Call it before the lists that [`Evaluation::find_places`] has filled are dropped.
+    pub(super) fn release_places(&self, lists: &[Vec<u64>]) {
+        self.budget.release(lists.iter().map(Vec::capacity).sum::<usize>() * size_of::<u64>());
     }
 
     fn check(&self, places: &[Vec<u64>], closeness: Closeness) -> Result<bool> {
@@ -88,10 +108,12 @@ impl Evaluation<'_> {
             self.budget.spend(CHECK_STEPS * operands.len() as u64)?;
             for (operand, places) in operands.iter().zip(&mut *places) {
                 self.find_places(&[operand], (field, cell), &mut found)?;
+                self.reserve_places(places, found[0].len())?;
                 places.extend(found[0].iter().map(|place| start + place));
             }
             start += cell.iter().map(width).sum::<u64>();
         }
+        self.release_places(&found);
         Ok(())
     }
 
@@ -115,6 +137,7 @@ impl Evaluation<'_> {
                 for word in cell {
                     place += width(word);
                     if is_wanted(word) {
+                        self.reserve_places(places, 1)?;
                         places.push(place);
                     }
                 }

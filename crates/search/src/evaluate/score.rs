@@ -270,6 +270,7 @@ impl Evaluation<'_> {
             }
             squares += (least.unwrap_or(1) as f64).powi(2);
         }
+        self.release_places(&places);
         Ok(f64::sqrt(squares).floor().max(1.0))
     }
 }

@@ -124,7 +124,7 @@ fn table(aggregate: &Aggregate<'_>, bodies: Vec<Body>, budget: &Budget) -> Resul
             let Body::Groups(more) = body else { return Err(Error::malformed()) };
             more.into_iter().try_for_each(|group| groups.merge(group, budget))?;
         }
-        return Table::of(groups.into_rows()).run(rest, budget);
+        return Table::of(groups.into_rows(budget)?).run(rest, budget);
     }
     let [Hits { total, nearest, mut hits }] = lists(bodies)?;
     if nearest.is_none() {

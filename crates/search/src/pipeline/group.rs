@@ -180,14 +180,27 @@ impl State {
         self.sum = (next, if next.is_finite() { lost + error } else { 0.0 });
     }
 
-    fn offer(&mut self, function: &Function, (rank, place): (&Value, &[u8]), value: &Value) {
+    fn offer(
+        &mut self,
+        function: &Function,
+        (rank, place): (&Value, &[u8]),
+        value: &Value,
+        budget: &Budget,
+    ) -> Result<()> {
         let is_descending = matches!(function, Function::Max | Function::First(Some((_, true))));
         let wins = |((best, its_place), _): &((Value, Bytes), Value)| {
             rank.sorts(best, is_descending).then_with(|| place.cmp(its_place)).is_lt()
         };
         if self.best.as_ref().is_none_or(wins) {
-            self.best = Some(((rank.clone(), place.into()), value.clone()));
+            // The values are shared here, but each reducer's are encoded.
+            let bytes = |((rank, place), value): &((Value, Bytes), Value)| {
+                rank.bytes() + place.len() + value.bytes()
+            };
+            let best = ((rank.clone(), place.into()), value.clone());
+            budget.release(self.best.as_ref().map_or(0, bytes));
+            budget.keep(bytes(self.best.insert(best)))?;
         }
+        Ok(())
     }
 
     fn count_value(&mut self, value: Value, count: u64, budget: &Budget) -> Result<()> {
@@ -204,7 +217,7 @@ impl State {
             (Function::Count, _) => self.count += 1,
             (Function::First(by), _) => {
                 let rank = by.as_ref().map_or(&Value::Null, |(by, _)| row.value(by));
-                self.offer(&reducer.function, (rank, place), value);
+                self.offer(&reducer.function, (rank, place), value, budget)?;
             }
             (_, Value::Null) => {}
             (Function::ToList, Value::List(items)) => {
@@ -219,7 +232,9 @@ impl State {
                 self.add_number(number);
                 let number = Value::Number(number);
                 match function {
-                    Function::Min | Function::Max => self.offer(function, (&number, b""), &number),
+                    Function::Min | Function::Max => {
+                        self.offer(function, (&number, b""), &number, budget)?
+                    }
                     Function::StandardDeviation | Function::Quantile(_) => {
                         self.count_value(number, 1, budget)?
                     }
@@ -234,10 +249,9 @@ impl State {
         self.count += other.count;
         self.add_number(other.sum.0);
         self.add_number(other.sum.1);
-        other
-            .best
-            .iter()
-            .for_each(|((rank, place), value)| self.offer(function, (rank, place), value));
+        if let Some(((rank, place), value)) = &other.best {
+            self.offer(function, (rank, place), value, budget)?;
+        }
         other
             .values
             .into_iter()
@@ -368,19 +382,26 @@ impl<'g> Groups<'g> {
     }
 
     /// A row for each group, in the order of their keys.
-    pub(crate) fn into_rows(self) -> Vec<Row> {
+    pub(crate) fn into_rows(self, budget: &Budget) -> Result<Vec<Row>> {
         let grouping = self.grouping;
         let row = |(keys, states): Group| {
-            let results = states
-                .into_iter()
-                .zip(&grouping.reducers)
-                .map(|(it, reducer)| it.finish(&reducer.function));
+            let finish = |(state, reducer): (State, &Reducer)| {
+                let result = state.finish(&reducer.function);
+                // It may have one value many times, and the reply and its encoding have each.
+                if matches!(reducer.function, Function::Sample(_)) {
+                    budget.keep(result.bytes())?;
+                    budget.take_room(result.bytes())?;
+                }
+                Ok(result)
+            };
+            let results: Vec<Value> =
+                states.into_iter().zip(&grouping.reducers).map(finish).collect::<Result<_>>()?;
             let mut row = Row::default();
             grouping
                 .outputs()
                 .zip(keys.into_iter().chain(results))
                 .for_each(|(name, value)| row.set(name, value));
-            row
+            Ok(row)
         };
         self.into_groups().into_iter().map(row).collect()
     }

@@ -102,16 +102,25 @@ impl Pipeline {
 
 /// Runs steps that look at one row. Returns whether the row stays.
 pub(crate) fn run_on_row(steps: &[Step], row: &mut Row, budget: &Budget) -> Result<bool> {
+    let (mut added_bytes, mut stays) = (0, true);
     for step in steps {
         match step {
-            Step::Apply(expression, name) => row.set(name, expression.evaluate(row, budget)?),
+            Step::Apply(expression, name) => {
+                let value = expression.evaluate(row, budget)?;
+                budget.keep(value.bytes())?;
+                added_bytes += value.bytes();
+                row.set(name, value);
+            }
             Step::Filter(expression) if !expression.evaluate(row, budget)?.is_true() => {
-                return Ok(false);
+                stays = false;
+                break;
             }
             _ => {}
         }
     }
-    Ok(true)
+    // Whoever keeps the row charges it again.
+    budget.release(added_bytes);
+    Ok(stays)
 }
 
 /// Rows on their way through the steps.
@@ -134,7 +143,7 @@ impl Table {
                     for (position, row) in (0u64..).zip(&self.rows) {
                         groups.add(row, &position.to_be_bytes(), budget)?;
                     }
-                    self = Table::of(groups.into_rows());
+                    self = Table::of(groups.into_rows(budget)?);
                 }
                 Step::Arrange(arrangement) => {
                     budget.spend(self.rows.len() as u64 * 300 * arrangement.keys.len() as u64)?;

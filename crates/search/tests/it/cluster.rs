@@ -28,8 +28,13 @@ impl Record for Fields {
         Vec::from_iter(self.0.get(&*String::from_utf8_lossy(path)).cloned())
     }
 
-    fn print(&self, path: &[u8], _: bool) -> Option<Vec<u8>> {
-        Some(format!("{:?}", self.select(path).first()?).into())
+    fn print(
+        &self,
+        path: &[u8],
+        _: bool,
+        _: &mut dyn FnMut(usize) -> search::Result<()>,
+    ) -> search::Result<Option<Vec<u8>>> {
+        Ok(self.select(path).first().map(|first| format!("{first:?}").into()))
     }
 
     fn each_field(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {

@@ -1,0 +1,119 @@
+//! A query stays within its room, however often it names one large value, and leaves nothing out in silence.
+
+use keyspace::slot::SLOTS;
+use keyspace::{Call, Room, encode_ranges, lookup};
+use resp::{Protocol, Reply};
+use search::{Budget, Joined, Part, Request, Round};
+use test_support::allocations::peak_bytes;
+
+use crate::world::World;
+
+const MB: usize = 1 << 20;
+const ROOM_BYTES: usize = 24 * MB;
+
+/// Three hashes and a document, each with a text `t` of one repeated word and a value `b` of 1 MB.
+fn world() -> World {
+    let (mut world, text, blob) = (World::new(1), "w ".repeat(20_000), "b".repeat(MB));
+    world.keyspace.keep_indexes(|| {});
+    world.words("ringfort.index put h SCHEMA t TEXT n NUMERIC");
+    world.words("ringfort.index put j ON JSON SCHEMA $.n AS n NUMERIC");
+    for key in ["h1", "h2", "h3"] {
+        world.run(&["hset", key, "t", &text, "b", &blob, "n", "1"].map(str::as_bytes));
+    }
+    world.run(&["json.set", "j", "$", &format!(r#"{{"n":1,"b":"{blob}"}}"#)].map(str::as_bytes));
+    for index in world.keyspace.live_indexes() {
+        while index.catch_up(&world.keyspace) {}
+    }
+    world
+}
+
+/// Runs a query, whose words are separated by `~`. `None`: it has asked for more room.
+fn search(world: &World, line: &str) -> Option<Reply<'static>> {
+    let (query, round) = (Vec::from_iter(line.split('~').map(str::as_bytes)), Round::default());
+    let (slots, encoded) = (encode_ranges([(0, SLOTS - 1)]), round.encode());
+    let args = [&[b"ringfort.search", &slots[..], &encoded], &query[..]].concat();
+    let call = Call { command: lookup(&args).unwrap(), args: &args, db: 0 };
+    let run = || {
+        let mut part = None;
+        let mut keep = |reply: Reply<'_>| match reply {
+            Reply::Bulk(bytes) => part = Part::decode(&bytes).ok(),
+            other => panic!("{other:?} for {line:.100}"),
+        };
+        world.keyspace.read_within(&[call], world.now_ms, &Room::of(ROOM_BYTES), &mut keep).ok()?;
+        let (request, budget) =
+            (Request::parse(&query).unwrap(), Budget::full().within(ROOM_BYTES));
+        match search::join(&request, (&round, vec![part?]), Protocol::Resp2, &|_| true, &budget) {
+            Ok(Joined::Reply(reply)) => Some(reply),
+            other => {
+                assert_eq!(other.err(), Some(search::Error::TooLarge));
+                None
+            }
+        }
+    };
+    let (peak, reply) = peak_bytes(run);
+    assert!(peak <= 2 * ROOM_BYTES, "{} MB for {line:.100}", peak / MB);
+    reply
+}
+
+fn times(count: usize, item: impl Fn(usize) -> String) -> String {
+    (0..count).map(item).collect()
+}
+
+#[test]
+fn a_word_may_stand_everywhere_for_each_operand() {
+    let world = world();
+    let queries = |count: usize| {
+        let words = "w ".repeat(count);
+        [
+            format!("\"{words}\""),
+            format!("{words}~SLOP~1"),
+            format!("w (w{})~SLOP~1", "|w".repeat(count)),
+            format!("w (w{})~SCORER~TFIDF", "|w".repeat(count)),
+        ]
+        .map(|query| format!("ft.search~h~{query}~NOCONTENT"))
+    };
+    assert!(queries(2).iter().all(|query| search(&world, query).is_some()));
+    assert!(queries(1000).iter().all(|query| search(&world, query).is_none()));
+}
+
+#[test]
+fn the_steps_of_a_pipeline_may_repeat_a_value() {
+    let world = world();
+    let pipelines = |count: usize| {
+        let reducers = |call| times(count, |n| format!("~REDUCE~{call}~AS~r{n}"));
+        let repeated = "~GROUPBY~1~@n~REDUCE~FIRST_VALUE~1~@b~AS~b";
+        [
+            format!("~GROUPBY~1~@n{}", reducers("FIRST_VALUE~1~@b")),
+            format!("~GROUPBY~1~@n{}", reducers("FIRST_VALUE~3~@n~BY~@b")),
+            format!("{repeated}~GROUPBY~0{}", reducers("FIRST_VALUE~1~@b")),
+            format!("~GROUPBY~0{}", reducers("TOLIST~1~@b")),
+            times(count, |n| format!("~APPLY~upper(@b)~AS~a{n}")) + "~FILTER~0",
+            format!(
+                "~APPLY~split('{}')~AS~k~GROUPBY~1~@k~REDUCE~FIRST_VALUE~1~@b~AS~b~GROUPBY~0~REDUCE~RANDOM_SAMPLE~2~@b~999",
+                times(count, |n| format!("{n},")),
+            ),
+            format!(
+                "~APPLY~split('{}')~AS~k~GROUPBY~1~@k~REDUCE~RANDOM_SAMPLE~2~@b~999",
+                "a,".repeat(count)
+            ),
+        ]
+        .map(|steps| format!("ft.aggregate~h~*~LOAD~1~@b{steps}"))
+    };
+    assert!(pipelines(1).iter().all(|pipeline| search(&world, pipeline).is_some()));
+    assert!(pipelines(60).iter().all(|pipeline| search(&world, pipeline).is_none()));
+}
+
+#[test]
+fn a_path_may_select_a_value_many_times() {
+    let world = world();
+    let returned = |count: usize, dialect| {
+        let path = format!(r#"$["b"{}]"#, r#","b""#.repeat(count - 1));
+        let reply =
+            search(&world, &format!("ft.search~j~*~RETURN~3~{path}~AS~b~DIALECT~{dialect}"))?;
+        let Reply::Array(items) = reply else { panic!("{reply:?}") };
+        let Reply::Map(fields) = &items[2] else { panic!("{:?}", items[2]) };
+        let [(_, Reply::Bulk(value))] = &fields[..] else { panic!("{fields:?}") };
+        Some(value.len() / MB)
+    };
+    assert_eq!([returned(3, 3), returned(600, 3), returned(600, 2)], [Some(3), None, Some(1)]);
+}
