@@ -141,6 +141,7 @@ impl Drafting<'_> {
             } else {
                 Budget::holding_writes()
             };
+            let budget = budget.within(self.draft.read_bytes_max);
             let join = |parts, protocol| {
                 search::join(request, (&round, parts), protocol, &may_read, &budget)
             };

@@ -117,3 +117,19 @@ fn a_path_may_select_a_value_many_times() {
     };
     assert_eq!([returned(3, 3), returned(600, 3), returned(600, 2)], [Some(3), None, Some(1)]);
 }
+
+#[test]
+fn the_last_steps_of_a_query_in_a_script_have_the_room_of_its_draft() {
+    let mut world = world();
+    world.keyspace.set_own_memory(8 * ROOM_BYTES, false);
+    let mut in_script = |count| {
+        let reducers = times(count, |n| format!(" REDUCE FIRST_VALUE 1 @b AS r{n}"));
+        let query = format!("ft.aggregate h * LOAD 1 @b LIMIT 0 1 GROUPBY 0{reducers}");
+        let script = ["eval", "return redis.pcall(unpack(ARGV)).err or 0", "0"];
+        world.run(&Vec::from_iter(script.into_iter().chain(query.split(' ')).map(str::as_bytes)))
+    };
+    assert_eq!(in_script(1), Reply::Integer(0));
+    let (peak, reply) = peak_bytes(|| in_script(120));
+    assert!(matches!(&reply, Reply::Bulk(text) if text.starts_with(b"OOM ")), "{reply:?}");
+    assert!(peak <= 2 * ROOM_BYTES, "{} MB", peak / MB);
+}
