@@ -13,6 +13,10 @@ const INDEXES_MAX: usize = 1000;
 const ALIASES_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 1000;
 
+/// What an argument of a definition takes beside its text, and each byte of a FILTER when it is parsed.
+const ARGUMENT_BYTES: usize = 128;
+const FILTER_BYTES_PER_BYTE: usize = 32;
+
 /// A database and a name in it.
 type Name = (u8, Bytes);
 
@@ -35,6 +39,16 @@ impl Definitions {
     /// Database, name and definition of each index.
     pub fn iter(&self) -> impl Iterator<Item = (u8, &[u8], &Arc<Definition>)> {
         self.indexes.iter().map(|((db, name), definition)| (*db, &name[..], definition))
+    }
+
+    /// About the memory of its definitions, which `maxmemory` does not count.
+    pub fn bytes(&self) -> usize {
+        let of_one = |definition: &Arc<Definition>| {
+            let arguments = definition.arguments().map(|it| ARGUMENT_BYTES + 2 * it.len());
+            let filter = definition.filter.as_ref().map_or(0, |(_, text)| text.len());
+            arguments.sum::<usize>() + FILTER_BYTES_PER_BYTE * filter
+        };
+        self.indexes.values().map(of_one).sum()
     }
 
     /// The index of this name or alias, with its own name.

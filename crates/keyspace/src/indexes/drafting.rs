@@ -22,6 +22,12 @@ const ROUNDS_MAX: usize = 2;
 const NO_PERMISSION: &str =
     "NOPERM User does not have the required permissions for the keys of the index";
 
+/// No index is added when the definitions of all shards take this share of a draft's memory.
+const DEFINITIONS_ONE_IN: usize = 2;
+
+const NO_ROOM: &str = "OOM the definitions of the indexes take too much of a machine's free memory: drop an index, or \
+    give the machines more memory";
+
 type Answer<T = Reply<'static>> = Result<T, Reply<'static>>;
 
 /// In place of the reply to a search in a transaction, followed by the number of its [`Moment`]. The client's node runs
@@ -176,6 +182,11 @@ impl Drafting<'_> {
             } else if definition.key_type() == KeyType::Json && plan.record[0] == b"put" {
                 definition.paths().try_for_each(json::check_path)?;
             }
+        }
+        // Each change reads those of all shards, as this one has.
+        let bytes = || shards.iter().map(Definitions::bytes).sum::<usize>();
+        if plan.record[0] == b"put" && bytes() > self.draft.read_bytes_max / DEFINITIONS_ONE_IN {
+            return Err(Reply::error(NO_ROOM));
         }
         if let Some(name) = plan.empties {
             self.on_all(&[b"ringfort.delete-indexed", name])?;

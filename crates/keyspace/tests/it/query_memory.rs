@@ -15,7 +15,8 @@ const ROOM_BYTES: usize = 24 * MB;
 fn world() -> World {
     let (mut world, text, blob) = (World::new(1), "w ".repeat(20_000), "b".repeat(MB));
     world.keyspace.keep_indexes(|| {});
-    world.words("ringfort.index put h SCHEMA t TEXT n NUMERIC");
+    let vector = "VECTOR FLAT 6 TYPE FLOAT64 DIM 32768 DISTANCE_METRIC L2";
+    world.words(&format!("ringfort.index put h SCHEMA t TEXT n NUMERIC v {vector}"));
     world.words("ringfort.index put j ON JSON SCHEMA $.n AS n NUMERIC");
     for key in ["h1", "h2", "h3"] {
         world.run(&["hset", key, "t", &text, "b", &blob, "n", "1"].map(str::as_bytes));
@@ -132,4 +133,33 @@ fn the_last_steps_of_a_query_in_a_script_have_the_room_of_its_draft() {
     let (peak, reply) = peak_bytes(|| in_script(120));
     assert!(matches!(&reply, Reply::Bulk(text) if text.starts_with(b"OOM ")), "{reply:?}");
     assert!(peak <= 2 * ROOM_BYTES, "{} MB", peak / MB);
+}
+
+#[test]
+fn a_parameter_may_be_used_many_times() {
+    let (world, value) = (world(), "p".repeat(MB));
+    let with_value = |line: String| search(&world, &format!("{line}~PARAMS~2~p~{value}~DIALECT~2"));
+    assert!(with_value("ft.search~h~$p".into()).is_some());
+    assert!(with_value(format!("ft.search~h~{}", "$p ".repeat(100))).is_none());
+    let near = |count| {
+        let (ranges, vector) = ("@v:[VECTOR_RANGE 1 $p] ".repeat(count), &value[..MB / 4]);
+        search(&world, &format!("ft.search~h~{ranges}~PARAMS~2~p~{vector}~DIALECT~2"))
+    };
+    assert!(near(1).is_some() && near(400).is_none());
+    assert!(with_value(format!("ft.aggregate~h~*~FILTER~0{}", "&&$p".repeat(100))).is_some());
+}
+
+#[test]
+fn the_definitions_of_all_indexes_have_a_limit() {
+    let (mut world, filter) = (World::new(1), format!("1{}", "+1".repeat(20_000)));
+    world.keyspace.set_own_memory(8 * ROOM_BYTES, false);
+    let mut run = |line: &str| {
+        let script = ["eval", "return redis.pcall(unpack(ARGV)).err or 0", "0"];
+        world.run(&Vec::from_iter(script.into_iter().chain(line.split(' ')).map(str::as_bytes)))
+    };
+    let create = |n: usize| format!("ft.create {n} FILTER {filter} SCHEMA t TAG");
+    let created = (0..40).take_while(|n| run(&create(*n)) == Reply::Integer(0)).count();
+    assert!((10..30).contains(&created), "{created}");
+    assert!(matches!(run(&create(99)), Reply::Bulk(text) if text.starts_with(b"OOM ")));
+    assert_eq!([run("ft.dropindex 0"), run(&create(99))], [Reply::Integer(0), Reply::Integer(0)]);
 }

@@ -51,12 +51,16 @@ pub(crate) enum Operator {
 
 impl Expression {
     pub(crate) fn parse(text: &[u8]) -> Result<Expression> {
-        parse::expression(text, &[])
+        parse::expression(text, &[], &mut Vec::new())
     }
 
-    /// The same where `$name` stands for a parameter.
-    pub(crate) fn parse_with(text: &[u8], parameters: &[[&[u8]; 2]]) -> Result<Expression> {
-        parse::expression(text, parameters)
+    /// The same where `$name` stands for a parameter. All uses of one share its copy in `copies`.
+    pub(crate) fn parse_with(
+        text: &[u8],
+        parameters: &[[&[u8]; 2]],
+        copies: &mut Vec<Option<Value>>,
+    ) -> Result<Expression> {
+        parse::expression(text, parameters, copies)
     }
 
     /// The properties that it reads.

@@ -29,11 +29,15 @@ const LEVELS: [&[(&str, Operator)]; 6] = [
     &[("^", Operator::Power)],
 ];
 
-pub(super) fn expression(text: &[u8], parameters: &[[&[u8]; 2]]) -> Result<Expression> {
+pub(super) fn expression(
+    text: &[u8],
+    parameters: &[[&[u8]; 2]],
+    copies: &mut Vec<Option<Value>>,
+) -> Result<Expression> {
     if text.len() > TEXT_BYTES_MAX {
         return Err("ERR the expression is longer than 256 KB: shorten it".into());
     }
-    let mut parser = Parser { text, at: 0, depth: 0, parameters };
+    let mut parser = Parser { text, at: 0, depth: 0, parameters, copies };
     let expression = parser.level(0)?;
     if parser.rest().is_empty() { Ok(expression) } else { Err(parser.error()) }
 }
@@ -43,6 +47,8 @@ struct Parser<'p> {
     at: usize,
     depth: usize,
     parameters: &'p [[&'p [u8]; 2]],
+    /// The values of those that were used.
+    copies: &'p mut Vec<Option<Value>>,
 }
 
 impl<'p> Parser<'p> {
@@ -106,8 +112,10 @@ impl<'p> Parser<'p> {
             Some(b'$') => {
                 self.at += 1;
                 let name = self.word()?;
-                let found = self.parameters.iter().find(|[known, _]| *known == name);
-                Value::text(found.ok_or_else(|| format!("No such parameter `{}`", shown(name)))?[1])
+                let found = self.parameters.iter().position(|[known, _]| *known == name);
+                let at = found.ok_or_else(|| format!("No such parameter `{}`", shown(name)))?;
+                self.copies.resize(self.parameters.len(), None);
+                self.copies[at].get_or_insert_with(|| Value::text(self.parameters[at][1])).clone()
             }
             Some(quote @ (b'"' | b'\'')) => Value::text(unescaped(self.quoted(quote)?)),
             Some(b'0'..=b'9' | b'.') => Value::Number(self.number()?),

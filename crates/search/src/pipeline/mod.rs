@@ -13,7 +13,7 @@ pub(crate) use self::group::{Group, Grouping, Groups};
 use crate::budget::Budget;
 use crate::error::{Result, shown};
 use crate::expression::Expression;
-use crate::value::Row;
+use crate::value::{Row, Value};
 use crate::wire::Bytes;
 
 /// The rows that SORTBY keeps without MAX and LIMIT, as in Redis.
@@ -26,6 +26,8 @@ pub(crate) struct Pipeline {
     pub(crate) loads: Vec<(Bytes, Bytes)>,
     pub(crate) loads_all: bool,
     pub(crate) steps: Vec<Step>,
+    /// The values of the parameters that its expressions use.
+    parameters: Vec<Option<Value>>,
 }
 
 #[derive(Debug)]

@@ -27,12 +27,16 @@ impl Pipeline {
             "APPLY" => {
                 let text = rest.value("APPLY")?;
                 let name = if rest.takes("AS") { rest.value("AS")? } else { text };
-                self.steps
-                    .push(Step::Apply(Expression::parse_with(text, parameters)?, name.into()));
+                self.steps.push(Step::Apply(
+                    Expression::parse_with(text, parameters, &mut self.parameters)?,
+                    name.into(),
+                ));
             }
-            "FILTER" => self
-                .steps
-                .push(Step::Filter(Expression::parse_with(rest.value("FILTER")?, parameters)?)),
+            "FILTER" => self.steps.push(Step::Filter(Expression::parse_with(
+                rest.value("FILTER")?,
+                parameters,
+                &mut self.parameters,
+            )?)),
             "GROUPBY" => self.steps.push(Step::Group(Grouping::parse(rest)?)),
             "SORTBY" => self.parse_sort(rest)?,
             "LIMIT" => {
