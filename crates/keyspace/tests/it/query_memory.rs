@@ -33,7 +33,7 @@ fn search(world: &World, line: &str) -> Option<Reply<'static>> {
     let (query, round) = (Vec::from_iter(line.split('~').map(str::as_bytes)), Round::default());
     let (slots, encoded) = (encode_ranges([(0, SLOTS - 1)]), round.encode());
     let args = [&[b"ringfort.search", &slots[..], &encoded], &query[..]].concat();
-    let call = Call { command: lookup(&args).unwrap(), args: &args, db: 0 };
+    let call = Call { command: lookup(&args).expect("it is a command"), args: &args, db: 0 };
     let run = || {
         let mut part = None;
         let mut keep = |reply: Reply<'_>| match reply {
@@ -42,7 +42,7 @@ fn search(world: &World, line: &str) -> Option<Reply<'static>> {
         };
         world.keyspace.read_within(&[call], world.now_ms, &Room::of(ROOM_BYTES), &mut keep).ok()?;
         let (request, budget) =
-            (Request::parse(&query).unwrap(), Budget::full().within(ROOM_BYTES));
+            (Request::parse(&query).expect(line), Budget::full().within(ROOM_BYTES));
         match search::join(&request, (&round, vec![part?]), Protocol::Resp2, &|_| true, &budget) {
             Ok(Joined::Reply(reply)) => Some(reply),
             other => {
