@@ -16,11 +16,7 @@ impl<'p> Parser<'p> {
     fn value(&self, word: &'p [u8]) -> Result<&'p [u8]> {
         match word.strip_prefix(b"$") {
             Some(_) if !self.options.is_modern() => Err(self.lexer.error_here()),
-            Some(name) => {
-                // Each use of a vector copies it.
-                let value = self.options.parameter(name)?;
-                self.budget.keep(value.len()).map(|()| value)
-            }
+            Some(name) => self.options.parameter(name),
             None => Ok(word),
         }
     }
