@@ -18,7 +18,7 @@ const ERRORS: [(&str, &str, &str); 24] = [
     ("TRYAGAIN", "The key's slot is moving to another shard, or a search's index is changing.", "Retry."),
     ("MOVED", "Another node serves the key. The command was not executed.", "Use a cluster client, or [forwarding](../concepts/redirects.md)."),
     ("CROSSSLOT", "The keys are in different hash slots.", "Use [a hash tag](../concepts/redirects.md#keys-of-several-slots), or forwarding."),
-    ("BUSY", "A write waited too long for [a running script](../develop/transactions-and-scripts.md#slow-scripts). It was not executed.", "Retry, or send SCRIPT KILL or FUNCTION KILL."),
+    ("BUSY", "A write, or a read of locked keys, waited too long for [a running script](../develop/transactions-and-scripts.md#slow-scripts). It was not executed.", "Retry, or send SCRIPT KILL or FUNCTION KILL."),
     ("OOM", "`maxmemory` or `once-maxmemory` is reached, or a machine [lacks the memory](../operate/capacity.md#memory) for more data, for this command or for an index.", "Delete keys, raise the limit, set an eviction policy, or ask for less at once."),
     ("MISCONF", "The shard's [disks are nearly full](../operate/capacity.md#when-a-disk-fills). The command was not executed.", "Delete keys, or free or enlarge the disks."),
     ("NOAUTH", "The client has not logged in.", "Send AUTH, or HELLO with AUTH."),
