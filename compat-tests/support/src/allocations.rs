@@ -13,36 +13,38 @@ thread_local! {
     static LIVE_BYTES: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
 }
 
-/// A test program installs it with `#[global_allocator]`.
-pub struct Counting;
+/// A test program installs it with `#[global_allocator]`. Its function is told of each change in bytes.
+pub struct Counting(pub fn(isize));
 
 // SAFETY: all memory comes from and returns to `System`, with the caller's layout; counting only
 // accesses a thread-local that needs neither allocation nor a destructor.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(layout.size(), 0);
+        self.count(layout.size(), 0);
         // SAFETY: the caller keeps `GlobalAlloc::alloc`'s contract, which is the same.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        count(0, layout.size());
+        self.count(0, layout.size());
         // SAFETY: the caller keeps `GlobalAlloc::dealloc`'s contract, which is the same.
         unsafe { System.dealloc(pointer, layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        count(new_size, layout.size());
+        self.count(new_size, layout.size());
         // SAFETY: the caller keeps `GlobalAlloc::realloc`'s contract, which is the same.
         unsafe { System.realloc(pointer, layout, new_size) }
     }
 }
 
-fn count(bytes: usize, freed_bytes: usize) {
-    let (live, peak) = LIVE_BYTES.get();
-    let live = live + bytes as isize - freed_bytes as isize;
-    LIVE_BYTES.set((live, peak.max(live)));
-    ALLOCATED_BYTES.set(ALLOCATED_BYTES.get() + bytes);
+impl Counting {
+    fn count(&self, bytes: usize, freed_bytes: usize) {
+        let ((live, peak), change) = (LIVE_BYTES.get(), bytes as isize - freed_bytes as isize);
+        LIVE_BYTES.set((live + change, peak.max(live + change)));
+        ALLOCATED_BYTES.set(ALLOCATED_BYTES.get() + bytes);
+        (self.0)(change);
+    }
 }
 
 /// Runs `work` and returns how many bytes this thread allocated meanwhile, freed or not.

@@ -14,6 +14,9 @@ mod tick;
 pub use backoff::Backoff;
 pub use burst::wake_after_burst;
 pub use clock::unix_ms;
-pub use memory::{AllocatorHooks, release_memory, resident_bytes, set_allocator_hooks, trimming};
+pub use memory::{
+    AllocationMeter, AllocatorHooks, count_allocation, release_memory, resident_bytes,
+    set_allocator_hooks, trimming,
+};
 pub use supervisor::{Supervisor, spawn};
 pub use tick::{tick, timed_tick};

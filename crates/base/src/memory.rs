@@ -1,9 +1,43 @@
 //! The memory of this process.
 
+use std::cell::Cell;
+use std::marker::PhantomData;
 use std::sync::OnceLock;
 
 /// Only the program knows its allocator.
 static ALLOCATOR: OnceLock<AllocatorHooks> = OnceLock::new();
+
+thread_local! {
+    /// What this thread has allocated, less what it has freed. It wraps around, since threads free each other's memory.
+    static THREAD_BYTES: Cell<isize> = const { Cell::new(0) };
+}
+
+/// For the program's allocator: this thread has allocated so many bytes, or has freed them if they are negative.
+#[inline]
+pub fn count_allocation(bytes: isize) {
+    THREAD_BYTES.set(THREAD_BYTES.get().wrapping_add(bytes));
+}
+
+/// Measures what work on one thread really allocates, in case that is more than the work has counted.
+#[derive(Clone, Copy)]
+pub struct AllocationMeter {
+    start_bytes: isize,
+    stays_on_its_thread: PhantomData<*const ()>,
+}
+
+impl AllocationMeter {
+    /// Begins at 0.
+    #[inline]
+    pub fn start() -> AllocationMeter {
+        AllocationMeter { start_bytes: THREAD_BYTES.get(), stays_on_its_thread: PhantomData }
+    }
+
+    /// What the thread has allocated since then, less what it has freed.
+    #[inline]
+    pub fn bytes(self) -> usize {
+        THREAD_BYTES.get().wrapping_sub(self.start_bytes).try_into().unwrap_or(0)
+    }
+}
 
 /// What the program's allocator can do.
 pub struct AllocatorHooks {

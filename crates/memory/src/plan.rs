@@ -76,6 +76,8 @@ pub struct Plan {
     /// What is resident, but neither the data with their usual overhead nor charged. Most of it leaves within seconds,
     /// such as the old values of a checkpoint, or entries that are not applied yet.
     pub transient_bytes: usize,
+    /// What would be spare without anything but the data and their usual overhead.
+    pub beside_data_bytes: usize,
     /// Less than the margin is free.
     pub is_short: bool,
     /// Deleted values have to return their memory to the system, or the next ones might not fit.
@@ -156,6 +158,7 @@ impl Plan {
             usage,
             spare_bytes,
             transient_bytes: usage.own_bytes.saturating_sub(lasting + charged_bytes),
+            beside_data_bytes: limit.saturating_sub(lasting + margin.bytes()),
             is_short,
             needs_gaps_back: is_near
                 || (fitting == 0 && usage.free_bytes < CLOSE_MARGINS * margin.bytes()),

@@ -1,8 +1,12 @@
 //! What one shard, or the coordinator, may spend on a query. Work is counted, so that a busy machine does not
 //! change which queries fail. The clock only ends those whose steps take much longer than they are counted for.
+//!
+//! Memory is counted before it is taken. It is measured too, so that a query also ends if a count is too low.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
+
+use base::AllocationMeter;
 
 use crate::error::{Error, Result};
 
@@ -21,6 +25,9 @@ const QUICK_STEPS: u64 = 4_000_000;
 
 /// Bytes of results, and of the sets from which they are computed.
 const BYTES_MAX: usize = 512 << 20;
+
+/// What a query may allocate beyond its room. Its small buffers are not counted.
+const UNCOUNTED_BYTES_MAX: usize = 4 << 20;
 
 /// The values that the levels of one expression hold at once. No level counts for more than a quarter of this, since
 /// only a property can be longer, and that is not copied.
@@ -70,6 +77,9 @@ pub struct Budget {
     until: Option<Deadline>,
     /// What is left of the memory that its caller has for it.
     room_bytes: Cell<usize>,
+    /// What its thread has allocated since it was made, and the limit for that.
+    allocated: AllocationMeter,
+    allocated_bytes_max: usize,
     /// What is left of [`HELD_BYTES_MAX`].
     held_bytes: Cell<usize>,
     is_cancelled: Option<Box<dyn Fn() -> bool>>,
@@ -100,7 +110,14 @@ impl Budget {
     /// The same budget with at most so many bytes. Beyond them it fails with [`Error::TooLarge`].
     #[must_use]
     pub fn within(self, bytes: usize) -> Budget {
-        Budget { room_bytes: Cell::new(bytes), ..self }
+        let allocated_bytes_max = bytes.saturating_add(UNCOUNTED_BYTES_MAX);
+        Budget { room_bytes: Cell::new(bytes), allocated_bytes_max, ..self }
+    }
+
+    /// The same budget for a caller that has so many more bytes for what is not counted, such as copies of results.
+    #[must_use]
+    pub fn beside(self, bytes: usize) -> Budget {
+        Budget { allocated_bytes_max: self.allocated_bytes_max.saturating_add(bytes), ..self }
     }
 
     /// The same budget, which fails with [`Error::Interrupted`] within a millisecond when this says so.
@@ -111,9 +128,16 @@ impl Budget {
 
     /// The same without the clock, for what all replicas have to agree on.
     pub(crate) fn counted() -> Budget {
-        let (steps, bytes) = (Cell::new(STEPS_MAX), Cell::new(BYTES_MAX));
-        let (room_bytes, held_bytes) = (Cell::new(usize::MAX), Cell::new(HELD_BYTES_MAX));
-        Budget { steps, bytes, until: None, room_bytes, held_bytes, is_cancelled: None }
+        Budget {
+            steps: Cell::new(STEPS_MAX),
+            bytes: Cell::new(BYTES_MAX),
+            until: None,
+            room_bytes: Cell::new(usize::MAX),
+            allocated: AllocationMeter::start(),
+            allocated_bytes_max: usize::MAX,
+            held_bytes: Cell::new(HELD_BYTES_MAX),
+            is_cancelled: None,
+        }
     }
 
     /// A few milliseconds, for a first attempt that is repeated elsewhere if it needs more.
@@ -131,9 +155,19 @@ impl Budget {
     /// Counts steps.
     #[inline]
     pub fn spend(&self, steps: u64) -> Result<()> {
+        self.measure()?;
         let left = self.steps.get().checked_sub(steps).ok_or(Error::TooLong)?;
         let is_due = self.steps.replace(left) / STEPS_PER_LOOK != left / STEPS_PER_LOOK;
         if is_due { self.look() } else { Ok(()) }
+    }
+
+    #[inline]
+    fn measure(&self) -> Result<()> {
+        if self.allocated.bytes() > self.allocated_bytes_max {
+            Err(Error::TooLarge)
+        } else {
+            Ok(())
+        }
     }
 
     /// Fails if the query was cancelled, or if its time is over.
@@ -177,7 +211,7 @@ impl Budget {
     /// Counts memory that only the caller's room limits.
     pub(crate) fn take_room(&self, bytes: usize) -> Result<()> {
         self.room_bytes.set(self.room_bytes.get().checked_sub(bytes).ok_or(Error::TooLarge)?);
-        Ok(())
+        self.measure()
     }
 
     /// Undoes [`Budget::take_room`].
@@ -202,6 +236,15 @@ mod tests {
             Budget { until: Some(Deadline::after_work(Duration::ZERO)), ..Budget::counted() };
         assert_eq!((0..100 * STEPS_PER_LOOK).try_for_each(|_| late.spend(1)), Err(Error::TooLong));
         assert_eq!(Budget::full().spend(STEPS_MAX), Ok(()));
+    }
+
+    #[test]
+    fn a_query_ends_when_it_has_allocated_more_than_it_has_counted() {
+        let budget = Budget::full().within(100).beside(10);
+        base::count_allocation(110 + UNCOUNTED_BYTES_MAX.cast_signed());
+        assert_eq!(budget.spend(1), Ok(()));
+        base::count_allocation(1);
+        assert_eq!([budget.spend(1), budget.take_room(1)], [const { Err(Error::TooLarge) }; 2]);
     }
 
     #[test]

@@ -32,6 +32,9 @@ use crate::slots::SlotState;
 use crate::watch::{ExecWatch, WatchFlag, WatchedKey};
 use crate::witness;
 
+const TOO_LARGE: &str = "OOM the query needs more memory than a machine has beside its data: ask for fewer results or \
+    fields, or give the machines more memory";
+
 /// How often a script waits for the keys that it has met so far. After that it waits for the whole shard.
 const KEY_CLAIMS_MAX: usize = 3;
 
@@ -99,6 +102,9 @@ impl Shard {
         match result {
             ReadResult::Ended(outcome) => segment.response.outcome = outcome,
             ReadResult::NoRoom => self.refuse_for_memory(&mut segment),
+            ReadResult::TooLarge => {
+                segment.refuse(Outcome::Done, &Reply::error(TOO_LARGE), &self.metrics.errors);
+            }
             ReadResult::Moved => segment.response.outcome = Outcome::Moved,
             ReadResult::Unsettled => return self.read_at_new_time(sink, segment).await,
             ReadResult::Malformed(why) => {

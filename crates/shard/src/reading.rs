@@ -28,6 +28,9 @@ const QUICK_COPIES_BYTES_MAX: usize = 1 << 20;
 const WORK_BYTES_MIN: usize = 2 << 20;
 const SEARCH_BYTES_MIN: usize = memory::SMALL_BYTES_MAX;
 
+/// Of the memory beside the data, a search cannot count on this share even while it is alone.
+const UNATTAINABLE_ONE_IN: usize = 4;
+
 /// How often a long read asks whether its client has left.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -52,6 +55,8 @@ pub(crate) enum ReadResult {
     Malformed(Unreadable),
     /// The process does not have the memory.
     NoRoom,
+    /// A search has failed with about all the memory that the process could give it, so waiting would not help.
+    TooLarge,
 }
 
 impl Reader {
@@ -108,7 +113,7 @@ impl Reader {
             if lack.bytes() > room.bytes {
                 let next =
                     self.memory.next_work_bytes(had_bytes, lack.bytes(), segment.request.room);
-                let Ok(bytes) = next.await else { return (segment, ReadResult::NoRoom) };
+                let Ok(bytes) = next.await else { return (segment, self.refusal(kind, had_bytes)) };
                 room.bytes = bytes;
             }
             room.is_quick &= std::mem::take(&mut is_first);
@@ -129,7 +134,7 @@ impl Reader {
                 found = self.turn_and_room(lane, room.bytes, guessed_after) => found,
                 () = &mut left => return (segment, ReadResult::Ended(Outcome::NotLeader)),
             };
-            let Ok(mut held) = held else { return (segment, ReadResult::NoRoom) };
+            let Ok(mut held) = held else { return (segment, self.refusal(kind, had_bytes)) };
             room.bytes = held.bytes();
             let (reader, its_room) = (self.clone(), room.clone());
             let mut running = std::pin::pin!(turn.run(move || {
@@ -152,6 +157,16 @@ impl Reader {
                 Ok(result) => return (segment, result),
                 Err(next) => (lack, segment.response.held) = (next, None),
             }
+        }
+    }
+
+    /// Why reads that `had_bytes` in vain get no more.
+    fn refusal(&self, kind: Kind, had_bytes: usize) -> ReadResult {
+        let most = self.memory.plan().beside_data_bytes;
+        // A process can serve more data than its plan expects, and small searches beside them.
+        match had_bytes > (most - most / UNATTAINABLE_ONE_IN).max(SEARCH_BYTES_MIN) {
+            true if kind == Kind::Search => ReadResult::TooLarge,
+            _ => ReadResult::NoRoom,
         }
     }
 

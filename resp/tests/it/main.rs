@@ -8,4 +8,4 @@ mod request_limits;
 mod request_properties;
 
 #[global_allocator]
-static COUNTING: test_support::allocations::Counting = test_support::allocations::Counting;
+static COUNTING: test_support::allocations::Counting = test_support::allocations::Counting(drop);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use memory::{FREE_ROOM_BYTES, Memory, NoRoom};
 use resp::Reply;
+use routing::multi_shard::KeptMoments;
 use shard::{Watch, WatchedKey};
 
 use super::reports::is_nearly_full;
@@ -53,16 +54,22 @@ impl Connection {
                 return Ok(());
             }
         };
+        // The client may leave before its searches have begun, or may not want their replies.
+        let data_replies = exec.merge.iter().filter(|it| it.is_data()).zip(replies.as_slice());
+        let numbers =
+            data_replies.filter_map(|(it, reply)| Dispatch::later_moment(it, reply.start()));
+        let mut moments = KeptMoments::new(&self.dispatch.node.router, numbers);
         resp::encode_array_header(exec.merge.len(), protocol, out.buffer());
         for queued in &exec.merge {
             let Dispatch { session, node, out, now_ms, .. } = &mut self.dispatch;
             match queued.run {
-                QueuedRun::Data(_) => {
+                QueuedRun::Data(command) => {
                     let mut reply = replies.next().expect("as many replies as data commands");
-                    match self.dispatch.later_search(queued, reply.start()).filter(|_| !exec.silent)
-                    {
+                    match Dispatch::later_moment(queued, reply.start()).filter(|_| !exec.silent) {
                         None => self.dispatch.out.append(&mut reply),
-                        Some(search) => {
+                        Some(number) => {
+                            moments.hand_over(number);
+                            let search = self.dispatch.later_search(command, queued, number);
                             let gathered = self.while_connected(search).await?;
                             self.put_gathered(gathered).await;
                         }

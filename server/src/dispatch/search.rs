@@ -14,7 +14,7 @@ use routing::multi_shard::{self, Gathered, Searcher};
 use search::{Moment, Request};
 
 use super::{Action, Dispatch};
-use crate::session::{Queued, QueuedRun};
+use crate::session::Queued;
 
 /// Longer arguments take too long to read for a thread that serves other clients.
 const QUICK_BYTES_MAX: usize = 256 << 10;
@@ -91,25 +91,29 @@ impl Dispatch {
         (index.len() <= QUICK_BYTES_MAX && is_query(args) && is_new()).then_some(last.db)
     }
 
-    /// Runs a search of a transaction that has ended, if that is what its reply asks for.
-    pub fn later_search(
-        &self,
-        queued: &Queued,
-        reply: &[u8],
-    ) -> Option<BoxFuture<'static, Gathered>> {
-        let QueuedRun::Data(command) = queued.run else { return None };
+    /// The number of the moment that a queued search has to see, if its reply puts it off until after its transaction.
+    pub fn later_moment(queued: &Queued, reply: &[u8]) -> Option<u64> {
         let number = reply
             .strip_prefix(b"-")?
             .strip_prefix(LATER_SEARCH.as_bytes())
             .filter(|_| queued.searches())?;
-        let moment = Moment::Kept(str::from_utf8(number).ok()?.trim_end().parse().ok()?);
-        let (node, searcher, owned) =
-            (self.node.clone(), self.searcher(command, queued.db, moment), queued.args.clone());
+        str::from_utf8(number).ok()?.trim_end().parse().ok()
+    }
+
+    /// Runs such a search.
+    pub fn later_search(
+        &self,
+        command: &'static Command,
+        queued: &Queued,
+        number: u64,
+    ) -> BoxFuture<'static, Gathered> {
+        let searcher = self.searcher(command, queued.db, Moment::Kept(number));
+        let (node, owned) = (self.node.clone(), queued.args.clone());
         let answer = async move {
             let args: Vec<&[u8]> = owned.iter().map(Vec::as_slice).collect();
             multi_shard::search(&node.router, searcher, command, &args).await
         };
-        Some(answer.boxed())
+        answer.boxed()
     }
 
     fn searcher(&self, command: &'static Command, db: u8, moment: Moment) -> Searcher {

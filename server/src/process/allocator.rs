@@ -9,6 +9,7 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use base::count_allocation;
 use libmimalloc_sys as mi;
 
 /// The alignment of every block that is at least as large.
@@ -82,6 +83,7 @@ fn is_aligned_anyway(layout: Layout) -> bool {
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        count_allocation(layout.size().cast_signed());
         // SAFETY: any size and any power of two are allowed.
         unsafe {
             match is_aligned_anyway(layout) {
@@ -94,6 +96,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        count_allocation(layout.size().cast_signed());
         // SAFETY: as above.
         unsafe {
             match is_aligned_anyway(layout) {
@@ -110,12 +113,14 @@ unsafe impl GlobalAlloc for Allocator {
             // SAFETY: the caller gives the block up, and it has this size.
             unsafe { discard(block, layout.size()) };
         }
+        count_allocation(-layout.size().cast_signed());
         // SAFETY: the caller got the block from this allocator.
         unsafe { mi::mi_free(block.cast()) }
     }
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        count_allocation(size.cast_signed() - layout.size().cast_signed());
         // SAFETY: as above; the caller checked that the new size makes a valid layout.
         unsafe {
             match is_aligned_anyway(Layout::from_size_align_unchecked(size, layout.align())) {
@@ -192,6 +197,17 @@ mod tests {
         });
         assert_eq!(before, THREADS);
         assert!(after < Some(THREADS / 2), "{after:?} blocks are still resident");
+    }
+
+    #[test]
+    fn a_thread_can_measure_what_it_holds() {
+        let meter = base::AllocationMeter::start();
+        let mut held = std::hint::black_box((vec![0_u8; 1000], Vec::<u8>::with_capacity(200)));
+        assert_eq!(meter.bytes(), 1200);
+        held.0.reserve_exact(30);
+        assert_eq!(meter.bytes(), 1230);
+        drop(held.0);
+        assert_eq!(meter.bytes(), 200);
     }
 
     #[test]

@@ -164,12 +164,44 @@ fn an_index_takes_later_writes_once_a_slow_search_in_a_transaction_has_ended() {
         let line = page.lines().find(|line| line.starts_with("ringfort_index_bytes")).unwrap();
         line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()
     };
-    client.call(&["MULTI"]);
-    client.call(&["FT.SEARCH", "i", &query, "LIMIT", "0", "0"]);
-    assert!(!client.call(&["EXEC"]).items()[0].is_error());
-    let before = index_bytes();
-    client.call(&words("HSET d:later t unheard"));
-    wait::until_true("the index to grow", RELEASE_LIMIT, || index_bytes() > before);
+    let search = ["FT.SEARCH", "i", &query, "LIMIT", "0", "0"];
+    for (case, searches) in [("waits", 1), ("leaves", 100), ("is-silent", 1)] {
+        let (mut searcher, mut pipeline) = (node.client(), Vec::new());
+        if case == "is-silent" {
+            resp::request(&words("CLIENT REPLY OFF"), &mut pipeline);
+        }
+        resp::request(&["MULTI"], &mut pipeline);
+        (0..searches).for_each(|_| resp::request(&search, &mut pipeline));
+        resp::request(&["SET", case, "1"], &mut pipeline);
+        resp::request(&["EXEC"], &mut pipeline);
+        searcher.send(&pipeline).unwrap();
+        wait::until_true("the transaction", LIMIT, || {
+            client.call(&["EXISTS", case]).integer() == 1
+        });
+        if case == "waits" {
+            searcher.frames(3).unwrap();
+            assert!(!searcher.reply().unwrap().items()[0].is_error());
+        }
+        let _connected = (case != "leaves").then_some(searcher);
+        let before = index_bytes();
+        client.call(&["HSET", &format!("d:{case}"), "t", case]);
+        let what = format!("the index to grow beside a client that {case}");
+        wait::until_true(&what, RELEASE_LIMIT, || index_bytes() > before);
+    }
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn a_query_that_could_never_fit_is_not_repeated() {
+    let node = Standalone::start(&["memory-limit=400mb"]);
+    let mut client = Client::connect_within(node.port, LIMIT).unwrap();
+    client.call(&words("FT.CREATE i SCHEMA t TEXT"));
+    client.call(&["HSET", "d", "t", &"w ".repeat(100_000)]);
+    let tag = "<".repeat(20_000);
+    // Only this error is final. Another one would come after a minute, if other clients held memory.
+    let reply = client.call(&["FT.SEARCH", "i", "w", "HIGHLIGHT", "TAGS", &tag, ">"]);
+    assert!(format!("{reply:?}").contains("OOM the query needs more memory than"), "{reply:?}");
+    assert_eq!(client.call(&words("FT.SEARCH i w NOCONTENT")).items()[0].integer(), 1);
 }
 
 #[test]

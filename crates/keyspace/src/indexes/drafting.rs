@@ -147,7 +147,8 @@ impl Drafting<'_> {
             } else {
                 Budget::holding_writes()
             };
-            let budget = budget.within(self.draft.read_bytes_max);
+            // The parts are joined twice.
+            let budget = budget.within(self.draft.read_bytes_max).beside(self.draft.read_bytes_max);
             let join = |parts, protocol| {
                 search::join(request, (&round, parts), protocol, &may_read, &budget)
             };

@@ -5,6 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
+use base::AllocationMeter;
 use search::{Index, Record};
 
 use super::live::LiveIndex;
@@ -29,6 +30,8 @@ pub(super) struct Filling<'f> {
     machine_bytes: usize,
     /// The index's size before the step.
     bytes_before: usize,
+    /// What the step has really taken, in case the index counts too little.
+    allocated: AllocationMeter,
     /// Its part of the keyspace's `growing_bytes`.
     grown_bytes: usize,
     /// Set once the index does not fit: the size that it needed then.
@@ -48,6 +51,7 @@ impl<'f> Filling<'f> {
             live,
             machine_bytes,
             bytes_before: index.held_bytes(),
+            allocated: AllocationMeter::start(),
             grown_bytes: 0,
             refused_bytes: None,
             large_key: None,
@@ -79,8 +83,8 @@ impl<'f> Filling<'f> {
 
     /// Whether the index may have this size. Other indexes of the replica may be growing too.
     fn may_reach(&mut self, bytes: usize) -> bool {
-        let (indexes, grown_bytes) =
-            (&self.keyspace.indexes, bytes.saturating_sub(self.bytes_before));
+        let bytes = bytes.max(self.bytes_before + self.allocated.bytes());
+        let (indexes, grown_bytes) = (&self.keyspace.indexes, bytes - self.bytes_before);
         if grown_bytes <= UNCHECKED_BYTES_MAX {
             return true;
         }

@@ -106,7 +106,8 @@ impl Reading<'_> {
         };
         let (live, is_abandoned) = (live.clone(), self.room.is_abandoned.clone());
         let before = live.interruptions.load(Ordering::Relaxed);
-        budget.within(self.room.bytes / COPIES).until(move || {
+        let copy_bytes = self.room.bytes / COPIES;
+        budget.within(copy_bytes).beside(self.room.bytes - copy_bytes).until(move || {
             live.interruptions.load(Ordering::Relaxed) != before
                 || is_abandoned.as_ref().is_some_and(|it| it.load(Ordering::Relaxed))
         })

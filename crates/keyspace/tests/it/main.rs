@@ -40,4 +40,5 @@ mod world;
 mod zsets;
 
 #[global_allocator]
-static COUNTING: test_support::allocations::Counting = test_support::allocations::Counting;
+static COUNTING: test_support::allocations::Counting =
+    test_support::allocations::Counting(base::count_allocation);

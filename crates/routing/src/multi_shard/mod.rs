@@ -31,7 +31,7 @@ use tokio::time::Instant;
 
 pub use self::room::Gathered;
 use self::room::SharedRoom;
-pub use self::search::{MayRead, Searcher, search};
+pub use self::search::{KeptMoments, MayRead, Searcher, search};
 pub use crate::any_slots::covers_all_shards;
 use crate::router::Router;
 use parking_lot::Mutex;

@@ -4,6 +4,7 @@
 //! finds every acknowledged write. It locks nothing, and may see only some shards' part of a transaction that is under
 //! way.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,7 +66,7 @@ pub async fn search(
     args: Args<'_>,
 ) -> Gathered {
     let _kept = match searcher.moment {
-        Moment::Kept(number) => Some(KeptMoment { router, number }),
+        Moment::Kept(number) => Some(KeptMoments::new(router, [number])),
         _ => None,
     };
     let client = ShardClient::new(router, searcher.db, None);
@@ -78,18 +79,36 @@ pub async fn search(
     searching.client.room.into_gathered(answer.unwrap_or_else(Reply::from), searching.bytes)
 }
 
-/// Tells the shards when a moment has been searched, or its client has left. Their indexes can then take later writes.
-struct KeptMoment<'r> {
-    router: &'r Arc<Router>,
-    number: u64,
+/// Moments that the shards keep for a transaction's searches. They are released when this is dropped, so that their
+/// indexes can take later writes.
+pub struct KeptMoments {
+    router: Arc<Router>,
+    numbers: BTreeSet<u64>,
 }
 
-impl Drop for KeptMoment<'_> {
+impl KeptMoments {
+    /// Those with these numbers.
+    pub fn new(router: &Arc<Router>, numbers: impl IntoIterator<Item = u64>) -> KeptMoments {
+        KeptMoments { router: router.clone(), numbers: numbers.into_iter().collect() }
+    }
+
+    /// Leaves one to the [`search`] that is about to begin.
+    pub fn hand_over(&mut self, number: u64) {
+        self.numbers.remove(&number);
+    }
+}
+
+impl Drop for KeptMoments {
     fn drop(&mut self) {
-        let Ok(runtime) = Handle::try_current() else { return };
-        let (client, mut round) = (ShardClient::new(self.router, 0, None), Round::default());
-        round.moment = Moment::Release(self.number);
-        runtime.spawn(async move { drop(ask(&client, &round, &[b"ft._list"]).await) });
+        let (router, numbers) = (self.router.clone(), std::mem::take(&mut self.numbers));
+        let (false, Ok(runtime)) = (numbers.is_empty(), Handle::try_current()) else { return };
+        runtime.spawn(async move {
+            let (client, mut round) = (ShardClient::new(&router, 0, None), Round::default());
+            for number in numbers {
+                round.moment = Moment::Release(number);
+                ask(&client, &round, &[b"ft._list"]).await;
+            }
+        });
     }
 }
 
@@ -278,11 +297,13 @@ impl Searching {
             grown.map_err(|NoRoom| Error::TooLarge)?;
             let (round, protocol, may_read) = (round.clone(), *protocol, may_read.clone());
             // Groups are counted again while they are merged, though they only move.
-            let bytes_max = self.bytes + overhead_bytes / 2 + steps_bytes;
+            let copy_bytes = self.bytes + overhead_bytes / 2;
+            let bytes_max = copy_bytes + steps_bytes;
             let (args, answers) = (args.clone(), answers.clone());
             let joining = move || {
                 let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-                let (request, budget) = (Request::parse(&args)?, Budget::full().within(bytes_max));
+                let request = Request::parse(&args)?;
+                let budget = Budget::full().within(bytes_max).beside(copy_bytes);
                 join(&request, (&round, &answers), (protocol, &may_read), &budget)
             };
             match memory.turn(Lane::Search).await.run(joining).await {
