@@ -16,8 +16,8 @@ use search::{Moment, Request};
 use super::{Action, Dispatch};
 use crate::session::Queued;
 
-/// Longer arguments take too long to read for a thread that serves other clients.
-const QUICK_BYTES_MAX: usize = 256 << 10;
+/// A command that [weighs](Request::weigh) more takes too long to read for a thread that serves other clients.
+const QUICK_BYTES_MAX: usize = 1 << 20;
 
 /// A queued search does not wait for its index if one of this many commands before it has already waited for it.
 const COMPARED_COMMANDS_MAX: usize = 16;
@@ -79,7 +79,7 @@ impl Dispatch {
         let ((last, earlier), index) = (multi.queued.split_last()?, args.get(1)?);
         let is_query = |args: Args<'_>| {
             // Only queries are long.
-            args.iter().map(|arg| arg.len()).sum::<usize>() > QUICK_BYTES_MAX
+            Request::weigh(args) > QUICK_BYTES_MAX
                 || Request::parse(args)
                     .is_ok_and(|it| it.index().is_some() && !it.accepts_unfinished())
         };
@@ -130,7 +130,7 @@ impl Dispatch {
     fn search_here(&mut self, command: &'static Command, args: Args<'_>) -> Option<Reply<'static>> {
         let (spec, shard) = (&command.spec, &self.node.shard);
         let is_query = !spec.flags.has(Flags::WRITE) && !spec.flags.has(Flags::NO_MULTI);
-        let is_short = args.iter().map(|arg| arg.len()).sum::<usize>() <= QUICK_BYTES_MAX;
+        let is_short = Request::weigh(args) <= QUICK_BYTES_MAX;
         (is_query && is_short && shard.may_search() && self.may_read_here(shard.id()))
             .then_some(())?;
         shard.search_now(&QuickSearch {

@@ -192,6 +192,19 @@ fn an_index_takes_later_writes_once_a_slow_search_in_a_transaction_has_ended() {
 
 #[test]
 #[ignore = "cargo xtask test"]
+fn a_query_has_room_for_its_expressions_before_they_are_read() {
+    let node = Standalone::start(&["memory-limit=300mb"]);
+    let mut client = Client::connect_within(node.port, LIMIT).unwrap();
+    client.call(&words("FT.CREATE i SCHEMA n NUMERIC"));
+    let step = format!(" FILTER {}1", "-@n+".repeat(60_000));
+    let mut query = |count| client.call(&words(&format!("FT.AGGREGATE i *{}", step.repeat(count))));
+    assert!(!query(1).is_error());
+    assert!(format!("{:?}", query(60)).contains("OOM "));
+    assert!((node.process.peak_bytes() as usize) < 300 * MB);
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
 fn a_query_that_could_never_fit_is_not_repeated() {
     let node = Standalone::start(&["memory-limit=400mb"]);
     let mut client = Client::connect_within(node.port, LIMIT).unwrap();

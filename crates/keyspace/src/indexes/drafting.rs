@@ -11,6 +11,7 @@ use search::{
     Budget, Change, Definitions, Error, Joined, KeyType, Moment, Part, Request, Round, Wait,
 };
 
+use super::reading::parse_within;
 use crate::command::{Args, Flags, lookup};
 use crate::json;
 use crate::keyspace::Call;
@@ -95,7 +96,7 @@ impl Drafting<'_> {
     }
 
     fn search(&mut self, args: Args<'_>, may_defer: bool) -> Answer {
-        let request = Request::parse(args)?;
+        let request = parse_within(args, &mut { self.draft.read_bytes_max })?;
         if request.has_cursor() {
             return Err(Reply::error(
                 "ERR WITHCURSOR cannot be used in a transaction or a script: use LIMIT",

@@ -42,6 +42,15 @@ pub(crate) struct Overlay<'o> {
     pub(crate) base: Option<(u8, Vec<&'o [u8]>)>,
 }
 
+/// Reads a command, and takes the memory for that from a room.
+pub(super) fn parse_within<'a>(
+    args: Args<'a>,
+    room_bytes: &mut usize,
+) -> search::Result<Request<'a>> {
+    *room_bytes = room_bytes.checked_sub(Request::weigh(args)).ok_or(Error::TooLarge)?;
+    Request::parse(args)
+}
+
 /// One search on one shard.
 pub(super) struct Reading<'r> {
     pub(super) keyspace: &'r Keyspace,
@@ -246,14 +255,16 @@ pub(crate) fn part_of_draft(
 ) -> (Reply<'static>, bool) {
     let mut is_unsettled = false;
     let run = || {
-        let (round, request) = (Round::decode(args[1])?, Request::parse(&args[2..])?);
+        let mut room = Room::of(base.draft_bytes_max());
+        let (round, request) =
+            (Round::decode(args[1])?, parse_within(&args[2..], &mut room.bytes)?);
         let reading = Reading {
             keyspace: base,
             request: &request,
             round: &round,
             slots: None,
             now_ms,
-            room: Room::of(base.draft_bytes_max()),
+            room,
             may_wait: true,
         };
         draft_part(&reading, overlay, &mut is_unsettled)

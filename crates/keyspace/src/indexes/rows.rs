@@ -7,7 +7,7 @@ use base::level::INCARNATIONS;
 use resp::Reply;
 use search::{Definition, Error, Part, Request, Round, SlotSet};
 
-use super::reading::Reading;
+use super::reading::{Reading, parse_within};
 use super::records::{Stored, is_of_type};
 use crate::access::{Txn, View};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Keys, Misses, Run, Spec};
@@ -319,10 +319,10 @@ fn part(view: &View<'_>, args: Args<'_>) -> search::Result<Part> {
     for (first, last) in decode_slots(args[1]).ok_or("ERR malformed slots")? {
         slots.insert_range(first, last);
     }
-    let (round, request) = (&Round::decode(args[2])?, &Request::parse(&args[3..])?);
     let (keyspace, now_ms) = (view.keyspace, view.now_ms());
+    let mut room = view.taken.room.cloned().unwrap_or(Room::of(usize::MAX));
+    let (round, request) = (&Round::decode(args[2])?, &parse_within(&args[3..], &mut room.bytes)?);
     // The coordinator has checked the user's permissions.
-    let room = view.taken.room.cloned().unwrap_or(Room::of(usize::MAX));
     Reading { keyspace, request, round, slots: Some(slots), now_ms, room, may_wait: true }
         .part(view.db(), &|_| true)
 }

@@ -150,6 +150,38 @@ fn a_parameter_may_be_used_many_times() {
 }
 
 #[test]
+fn a_command_takes_no_more_to_read_than_it_weighs() {
+    let repeated = ["1+", "@a+", "@a*@a+", "--------1+", "!1+", "log(@a)+", "''+", "@a^@a*@a||"];
+    let expressions = repeated.map(|it| format!("APPLY~{}1", it.repeat(9_000)));
+    let others = [
+        format!("FILTER~{}1", times(9_000, |n| format!("@{n}+"))),
+        format!("GROUPBY~9000{}", "~@".repeat(9_000)),
+        format!("GROUPBY~0{}", "~REDUCE~COUNT~0".repeat(9_000)),
+        format!("GROUPBY~0~REDUCE~SUM~1~{}", "a".repeat(MB)),
+        format!("LOAD~1000{}", "~a".repeat(1_000)),
+    ];
+    for steps in expressions.into_iter().chain(others) {
+        let line = format!("ft.aggregate~h~*~{steps}");
+        let args = Vec::from_iter(line.split('~').map(str::as_bytes));
+        let (peak, _) = peak_bytes(|| Request::parse(&args).is_ok());
+        assert!((1..=Request::weigh(&args)).contains(&peak), "{peak} for {line:.60}");
+    }
+}
+
+#[test]
+fn long_expressions_need_room_before_they_are_read() {
+    let (mut world, step) = (world(), format!("~FILTER~{}1", "@n+".repeat(50_000)));
+    let query = |count| format!("ft.aggregate~h~*{}", step.repeat(count));
+    assert!(search(&world, &query(1)).is_some() && search(&world, &query(60)).is_none());
+    world.keyspace.set_own_memory(8 * ROOM_BYTES, false);
+    let (script, query) = (["eval", "return redis.pcall(unpack(ARGV)).err", "0"], query(60));
+    let args = Vec::from_iter(script.into_iter().chain(query.split('~')).map(str::as_bytes));
+    let (peak, reply) = peak_bytes(|| world.run(&args));
+    assert!(matches!(&reply, Reply::Bulk(text) if text.starts_with(b"OOM ")), "{reply:?}");
+    assert!(peak <= 2 * ROOM_BYTES, "{} MB", peak / MB);
+}
+
+#[test]
 fn the_definitions_of_all_indexes_have_a_limit() {
     let (mut world, filter) = (World::new(1), format!("1{}", "+1".repeat(20_000)));
     world.keyspace.set_own_memory(8 * ROOM_BYTES, false);

@@ -50,6 +50,8 @@ pub(super) struct SharedRoom {
     arrived_bytes: AtomicUsize,
     /// For the elements of all parts so far.
     elements_bytes: AtomicUsize,
+    /// For the command itself. It is a part of every later size.
+    command_bytes: usize,
 }
 
 impl SharedRoom {
@@ -67,7 +69,23 @@ impl SharedRoom {
             awaited,
             arrived_bytes,
             elements_bytes,
+            command_bytes: 0,
         }
+    }
+
+    /// Waits for the memory of a command that is copied to each shard, and takes `own_bytes` here beside that.
+    pub(super) async fn for_command(
+        &mut self,
+        bytes: usize,
+        own_bytes: usize,
+    ) -> Result<(), NoRoom> {
+        let all_bytes = bytes.saturating_mul(REQUEST_COPIES * self.shards) + own_bytes;
+        if all_bytes <= QUICK_BYTES_MAX {
+            return Ok(());
+        }
+        self.command_bytes = all_bytes;
+        let (held, _) = self.reserved.get_mut();
+        held.grow(held.bytes() + all_bytes).await
     }
 
     /// Counts a part as on its way until [`SharedRoom::end_part`].
@@ -99,9 +117,8 @@ impl SharedRoom {
         let (held, _) = &mut *self.reserved.lock().await;
         held.set_resident(all_bytes);
         if is_last {
-            let grown = held
-                .grow(all_bytes.saturating_mul(COPIES) + self.elements_bytes.load(Relaxed))
-                .await;
+            let beside = self.elements_bytes.load(Relaxed) + self.command_bytes;
+            let grown = held.grow(all_bytes.saturating_mul(COPIES) + beside).await;
             // They may be dropped at any time now.
             held.set_resident(0);
             return grown;
@@ -115,7 +132,8 @@ impl SharedRoom {
         if wanted_bytes > *room {
             let most = (self.memory.obtainable_bytes() / COPIES / self.shards).max(wanted_bytes);
             let bytes = with_growth(wanted_bytes).min(most);
-            held.grow(bytes.saturating_mul((COPIES - 1) * self.shards)).await?;
+            held.grow(bytes.saturating_mul((COPIES - 1) * self.shards) + self.command_bytes)
+                .await?;
             *room = bytes;
         }
         Ok(*room)
@@ -130,7 +148,8 @@ impl SharedRoom {
     ) -> Result<(), NoRoom> {
         let (held, _) = &mut *self.reserved.lock().await;
         held.set_resident(bytes);
-        let grown = held.grow(bytes.saturating_mul(COPIES).saturating_add(overhead_bytes)).await;
+        let beside = overhead_bytes.saturating_add(self.command_bytes);
+        let grown = held.grow(bytes.saturating_mul(COPIES).saturating_add(beside)).await;
         held.set_resident(0);
         grown
     }
@@ -144,9 +163,10 @@ impl SharedRoom {
     ) -> Result<T, NoRoom> {
         let (held, _) = &mut *self.reserved.lock().await;
         held.set_resident(bytes);
-        held.grow(bytes.saturating_mul(REQUEST_COPIES + 1) + reply_bytes).await?;
+        let beside = reply_bytes + self.command_bytes;
+        held.grow(bytes.saturating_mul(REQUEST_COPIES + 1) + beside).await?;
         let request = make();
-        held.resize(bytes * REQUEST_COPIES + reply_bytes);
+        held.resize(bytes * REQUEST_COPIES + beside);
         Ok(request)
     }
 

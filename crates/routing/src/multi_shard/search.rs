@@ -194,16 +194,31 @@ impl Searching {
     }
 
     async fn read(&mut self, args: Args<'_>) -> search::Result<Reply<'static>> {
-        let request = copying(args.iter().map(|arg| arg.len()).sum(), || Request::parse(args))?;
+        let bytes = args.iter().map(|arg| arg.len()).sum();
+        let parsed_bytes = copying(bytes, || Request::weigh(args));
+        // The thread that joins the parts reads its own copy.
+        let reserved = self.client.room.for_command(bytes, 2 * parsed_bytes + bytes).await;
+        reserved.map_err(|NoRoom| Error::TooLarge)?;
+        let request = copying(parsed_bytes, || Request::parse(args))?;
+        let answer = self.query_if_allowed(&request, args).await;
+        copying(parsed_bytes, || drop(request));
+        answer
+    }
+
+    async fn query_if_allowed(
+        &mut self,
+        request: &Request<'_>,
+        args: Args<'_>,
+    ) -> search::Result<Reply<'static>> {
         if self.searcher.moment != Moment::Now {
             // Its transaction has checked the permissions, by the definitions of that moment.
-            return self.query(&request, args).await;
+            return self.query(request, args).await;
         }
-        self.authorize(&request).await?;
-        let answer = self.query(&request, args).await;
+        self.authorize(request).await?;
+        let answer = self.query(request, args).await;
         if answer.is_err() {
             // The name may have passed to another index meanwhile. Errors lack the index's prefixes.
-            self.authorize(&request).await?;
+            self.authorize(request).await?;
         }
         answer
     }

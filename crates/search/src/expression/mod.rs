@@ -9,6 +9,7 @@ mod parse;
 use std::cmp::Ordering;
 
 use self::functions::Function;
+pub(crate) use self::parse::tree_bytes;
 use crate::budget::Budget;
 use crate::error::Result;
 use crate::value::{Row, Value};

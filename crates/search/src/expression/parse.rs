@@ -29,6 +29,15 @@ const LEVELS: [&[(&str, Operator)]; 6] = [
     &[("^", Operator::Power)],
 ];
 
+/// The most that an operand takes in the tree and among the properties, beside its text.
+const OPERAND_BYTES: usize = 160;
+
+/// The most memory for the tree of an expression. Each operand but the first follows a symbol.
+pub(crate) fn tree_bytes(text: &[u8]) -> usize {
+    let symbols = text.iter().take(TEXT_BYTES_MAX).filter(|byte| b"|&=<>+-*/%^!(,".contains(byte));
+    (symbols.count() + 1) * OPERAND_BYTES
+}
+
 pub(super) fn expression(
     text: &[u8],
     parameters: &[[&[u8]; 2]],
@@ -75,6 +84,7 @@ impl<'p> Parser<'p> {
         while let Some((_, operator)) = operators.iter().find(|(symbol, _)| self.takes(symbol)) {
             rest.push((*operator, self.level(level + 1)?));
         }
+        rest.shrink_to_fit();
         Ok(if rest.is_empty() { first } else { Expression::Chain(Box::new(first), rest) })
     }
 
@@ -164,6 +174,7 @@ impl<'p> Parser<'p> {
             }
             arguments.push(self.level(0)?);
         }
+        arguments.shrink_to_fit();
         Ok(Expression::Call(Function::find(name, arguments.len())?, arguments))
     }
 }

@@ -100,6 +100,9 @@ impl Query {
             let field = typed_field(definition, name, |kind| matches!(kind, FieldKind::Geo));
             conditions.push(field.map_or(Node::Nothing, |field| Node::Circle(field, *circle)));
         }
+        for key in options.keys.unwrap_or_default() {
+            budget.keep(2 * size_of::<Bytes>() + key.len())?;
+        }
         conditions.extend(
             options.keys.map(|keys| Node::Keys(keys.iter().map(|key| Bytes::from(*key)).collect())),
         );

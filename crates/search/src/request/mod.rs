@@ -12,6 +12,7 @@ pub(crate) use self::search::{Highlight, Search};
 use crate::arguments::{Args, Arguments, is, parsed, upper};
 use crate::definitions::Definitions;
 use crate::error::{Error, Result, shown};
+use crate::expression::tree_bytes;
 use crate::part::Part;
 use crate::pipeline::Pipeline;
 use crate::wire::Bytes;
@@ -25,6 +26,10 @@ const FIELDS_MAX: usize = 1024;
 /// The rows of a cursor's page, and how long it may be idle: Redis' default, and its limit.
 const PAGE_ROWS: u64 = 1000;
 const IDLE_MS_MAX: u64 = 300_000;
+
+/// The most that an argument takes once it is read: beside its text, and in copies of that.
+const ARGUMENT_BYTES: usize = 128;
+const ARGUMENT_COPIES: usize = 3;
 
 /// FT.SEARCH, FT.AGGREGATE, FT.HYBRID, FT.INFO, FT._LIST or FT.CONFIG GET.
 pub struct Request<'a> {
@@ -51,7 +56,14 @@ pub(crate) struct Aggregate<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Reads a command, the name first. The caller has checked the arity.
+    /// The most memory that [`Request::parse`] takes. Expressions can take over a hundred times their length.
+    pub fn weigh(args: Args<'_>) -> usize {
+        let is_step = |pair: &&[&[u8]]| is(pair[0], "APPLY") || is(pair[0], "FILTER");
+        let trees = args.windows(2).filter(is_step).map(|pair| tree_bytes(pair[1]));
+        args.iter().map(|arg| ARGUMENT_BYTES + ARGUMENT_COPIES * arg.len()).chain(trees).sum()
+    }
+
+    /// Reads a command, the name first. The caller has checked the arity, and has the memory for [`Request::weigh`].
     pub fn parse(args: Args<'a>) -> Result<Request<'a>> {
         let mut rest = Arguments(args);
         let command = rest.next().map(upper).unwrap_or_default();
