@@ -120,6 +120,25 @@ fn a_path_may_select_a_value_many_times() {
 }
 
 #[test]
+fn a_long_path_needs_room_before_it_is_read() {
+    let (mut world, script) = (world(), "return redis.pcall(unpack(ARGV)).err or 0");
+    world.keyspace.set_own_memory(8 * ROOM_BYTES, false);
+    let paths = |count: usize| {
+        [format!("$['x'{}]", ",'x'".repeat(count)), format!("$[0{}]", ",0".repeat(2 * count))]
+    };
+    for (short, long) in paths(1_000).into_iter().zip(paths(1_000_000)) {
+        let query = |path| format!("ft.search~j~*~RETURN~3~{path}~AS~b");
+        assert!(
+            search(&world, &query(&short)).is_some() && search(&world, &query(&long)).is_none()
+        );
+        let mut get =
+            |path| world.run(&["eval", script, "0", "json.get", "j", path].map(str::as_bytes));
+        assert_eq!(get(&short), Reply::Integer(0));
+        assert!(matches!(get(&long), Reply::Bulk(text) if text.starts_with(b"OOM ")));
+    }
+}
+
+#[test]
 fn the_last_steps_of_a_query_in_a_script_have_the_room_of_its_draft() {
     let mut world = world();
     world.keyspace.set_own_memory(8 * ROOM_BYTES, false);

@@ -21,6 +21,10 @@ const SELECT_STEPS: u64 = 150;
 /// Larger integers are returned with the digits that the record has, which a double would change.
 const EXACT_MAX: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
 
+/// A JSON path is read anew for each record. A longer one counts with what its filters may take meanwhile.
+const SHORT_PATH_BYTES_MAX: usize = 1024;
+const PARSED_BYTES_PER_BYTE: usize = 128;
+
 /// Where a value comes from.
 #[derive(Clone, Debug)]
 pub(super) enum Getter {
@@ -307,6 +311,11 @@ impl<'l> Loader<'l> {
         let record = self.record()?;
         // A path may look at all of its document.
         budget.spend(SELECT_STEPS + if is_json { record.bytes() as u64 / 16 } else { 0 })?;
+        if is_json && path.path.len() > SHORT_PATH_BYTES_MAX {
+            let parsed_bytes = path.path.len() * PARSED_BYTES_PER_BYTE;
+            budget.keep(parsed_bytes)?;
+            budget.release(parsed_bytes);
+        }
         let printed = |all| {
             let mut kept_bytes = 0;
             let text = record.print(&path.path, all, &mut |bytes| {

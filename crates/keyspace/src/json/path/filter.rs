@@ -6,8 +6,8 @@ use std::cmp::Ordering;
 
 use regex_lite::{Regex, RegexBuilder};
 
-use super::Selector;
 use super::select::Search;
+use super::{SHORT_BYTES_MAX, Selector};
 use crate::budget::{Budget, BudgetExceeded};
 use crate::json::document_budget::LimitExceeded;
 use crate::json::node::{Equality, Node};
@@ -109,8 +109,6 @@ fn character_steps(pattern: &str) -> usize {
 
 /// Spends what reading a path takes for its filters, which are far larger than their text.
 pub(super) fn spend_on_reading(path: &str, budget: &Budget) -> Result<(), BudgetExceeded> {
-    // The filters of a shorter path take a few megabytes at most, and only until the next path is read.
-    const SHORT_BYTES_MAX: usize = 1_024;
     const BYTES_PER_BYTE: usize = 128;
     if !path.contains('?') {
         return Ok(());

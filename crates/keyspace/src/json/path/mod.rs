@@ -19,7 +19,16 @@ pub(super) use self::select::Locations;
 use super::document_budget::{DocumentBudget, LimitExceeded};
 use super::node::Node;
 use super::parse::NOT_UTF8;
-use crate::budget::Budget;
+use crate::budget::{Budget, BudgetExceeded};
+
+/// Reading a shorter path takes a few megabytes at most, and only until the next path is read.
+const SHORT_BYTES_MAX: usize = 1_024;
+
+/// A path is held as it was written, as JSONPath, in its names, and twice in the text of a syntax error.
+const TEXT_COPIES: usize = 6;
+
+/// What a name or an index of a list takes beside its text, while the list grows.
+const LISTED_BYTES: usize = 64;
 
 /// A path.
 pub(super) struct Path {
@@ -75,9 +84,21 @@ pub(super) fn is_root(argument: &[u8]) -> bool {
     argument == b"$" || argument == b"."
 }
 
+/// Spends what reading a path takes, except for its filters.
+fn spend_on_lists(argument: &[u8], budget: &Budget) -> Result<(), BudgetExceeded> {
+    if argument.len() <= SHORT_BYTES_MAX {
+        return Ok(());
+    }
+    let commas = argument.iter().filter(|byte| **byte == b',').count();
+    let bytes = TEXT_COPIES * argument.len() + LISTED_BYTES * commas;
+    budget.take_room(bytes)?;
+    budget.spend_memory(bytes)
+}
+
 impl Path {
     /// Reads an argument.
     pub(super) fn parse(argument: &[u8], budget: &Budget) -> Result<Path, Reply<'static>> {
+        spend_on_lists(argument, budget)?;
         let written = str::from_utf8(argument).map_err(|_| NOT_UTF8)?.to_owned();
         let is_legacy = !is_jsonpath(argument);
         let text = match &written[..] {
