@@ -180,7 +180,12 @@ impl Budget {
     /// reply can have far more elements than it has arguments has to do so, unless it takes them from its room.
     #[inline]
     pub(crate) fn spend_elements(&self, count: usize) -> Result<(), BudgetExceeded> {
-        let bytes = count.saturating_mul(REPLY_ELEMENT_BYTES);
+        self.spend_temporary(count.saturating_mul(REPLY_ELEMENT_BYTES))
+    }
+
+    /// The same in bytes, for what is freed when the command ends. It also limits commands that add no data.
+    #[inline]
+    pub(crate) fn spend_temporary(&self, bytes: usize) -> Result<(), BudgetExceeded> {
         let left = self.reply_bytes.get().checked_sub(bytes);
         self.reply_bytes.set(left.unwrap_or(0));
         self.check(left.is_some() || self.is_lifted(), BudgetExceeded::Ceiling)?;

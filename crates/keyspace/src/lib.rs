@@ -90,6 +90,7 @@ mod prefetch;
 mod psync;
 mod publish;
 mod put_back;
+mod quote;
 mod random_sample;
 mod rdb;
 mod replay;

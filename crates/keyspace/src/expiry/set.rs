@@ -11,6 +11,7 @@ use crate::command::{
 };
 use crate::events::{Class, Events};
 use crate::psync::{self, Repeat};
+use crate::quote::quoted;
 
 /// The conditions, for the rows.
 pub(crate) const CONDITION: Arg = Arg::new(
@@ -149,7 +150,7 @@ impl Conditions {
         let mut conditions = Conditions::default();
         for option in options {
             if !conditions.add(option) {
-                let option = String::from_utf8_lossy(option);
+                let option = quoted(option);
                 return Err(Reply::Error(Cow::Owned(format!("ERR Unsupported option {option}"))));
             }
         }

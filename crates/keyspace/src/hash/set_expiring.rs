@@ -14,6 +14,7 @@ use crate::command::{
 use crate::events::{Class, Events, Notifier};
 use crate::number::parse_i64;
 use crate::psync::{Commands, Executed, Repeat};
+use crate::quote::quoted;
 use crate::string::expiration::{Form, MILLISECONDS, SECONDS, UNIX_MILLISECONDS, UNIX_SECONDS};
 use crate::value::{StringValue, Ttl};
 
@@ -137,7 +138,7 @@ impl<'a> Options<'a> {
             }
             let form = Form::named(option);
             if form.is_none() && !is(option, "KEEPTTL") {
-                let option = String::from_utf8_lossy(option);
+                let option = quoted(option);
                 return Err(Reply::Error(Cow::Owned(format!("ERR unknown argument: {option}"))));
             }
             if options.ttl.is_some() {

@@ -12,6 +12,7 @@ use crate::argument::{Answer, into_reply, is};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
 };
+use crate::quote::quoted;
 use crate::value::Ttl;
 
 pub(super) const PFDEBUG: Command = Command {
@@ -57,7 +58,7 @@ fn pfdebug(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     } else if is(subcommand, "TODENSE") {
         Reply::Integer(matches!(sketch, Sketch::Sparse(_)).into())
     } else {
-        let name = String::from_utf8_lossy(subcommand);
+        let name = quoted(subcommand);
         return Err(Reply::Error(Cow::Owned(format!("ERR Unknown PFDEBUG subcommand '{name}'"))));
     };
     if let Sketch::Sparse(_) = sketch {

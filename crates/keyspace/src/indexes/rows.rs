@@ -5,7 +5,7 @@
 
 use base::level::INCARNATIONS;
 use resp::Reply;
-use search::{Definition, Error, Part, Request, Round, SlotSet};
+use search::{Definition, Error, Part, Round, SlotSet};
 
 use super::reading::{Reading, parse_within};
 use super::records::{Stored, is_of_type};

@@ -65,6 +65,7 @@ enum Operation {
 
 fn calculate(txn: &mut Txn<'_>, args: Args<'_>, operation: Operation) -> Answer<'static> {
     let path = path_of_existing(txn, args[1], Some(&args[2]))?;
+    parse::spend_temporary(txn.budget(), args[3])?;
     // Redis reads the argument only once it has found a number.
     let mut operand = None;
     let results = change_each(txn, args[1], &path, Effect::Replaces, |mut place| {

@@ -10,6 +10,7 @@ use super::{JSON, KEY, PATH, find};
 use crate::access::View;
 use crate::argument::{Answer, into_reply};
 use crate::command::{Args, Command, Flags, Run, Spec};
+use crate::quote::quoted;
 
 const NOT_AN_OBJECT: &str = " or not an object";
 
@@ -58,9 +59,7 @@ pub(super) const OBJLEN: Command = Command {
 fn objlen<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let Some(document) = find(view, args[1])? else {
         let jsonpath = args.get(2).filter(|path| path::is_jsonpath(path));
-        return Ok(jsonpath.map_or(Reply::Null, |path| {
-            path::missing(&String::from_utf8_lossy(path), NOT_AN_OBJECT)
-        }));
+        return Ok(jsonpath.map_or(Reply::Null, |path| path::missing(&quoted(path), NOT_AN_OBJECT)));
     };
     let Some(path) = lenient_path(view, args)? else { return Ok(Reply::Null) };
     let other = |node: &Node| wrong_type("object", node.type_name());

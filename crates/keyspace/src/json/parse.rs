@@ -31,6 +31,15 @@ pub(super) fn whole_value(argument: &[u8]) -> Result<Node, Reply<'static>> {
 
 /// Spends the memory that the value of a text will take, before it is read.
 pub(crate) fn spend_memory(budget: &Budget, text: &[u8]) -> Result<(), BudgetExceeded> {
+    budget.spend_memory(value_bytes(text))
+}
+
+/// The same for a value that is not stored.
+pub(super) fn spend_temporary(budget: &Budget, text: &[u8]) -> Result<(), BudgetExceeded> {
+    budget.spend_temporary(value_bytes(text))
+}
+
+fn value_bytes(text: &[u8]) -> usize {
     let (mut bytes, mut is_in_string, mut is_escaped) = (0_usize, false, false);
     for byte in text {
         bytes = bytes.saturating_add(match byte {
@@ -44,7 +53,7 @@ pub(crate) fn spend_memory(budget: &Budget, text: &[u8]) -> Result<(), BudgetExc
         is_in_string ^= *byte == b'"' && !is_escaped;
         is_escaped = is_in_string && *byte == b'\\' && !is_escaped;
     }
-    budget.spend_memory(bytes)
+    bytes
 }
 
 impl<'de> Deserialize<'de> for Node {

@@ -12,6 +12,7 @@ use super::{JSON, KEY, PATH, VALUE, find, parse};
 use crate::access::View;
 use crate::argument::{Answer, into_reply};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Run, Spec};
+use crate::quote::quoted;
 
 pub(super) const ARRINDEX: Command = Command {
     spec: Spec {
@@ -45,8 +46,9 @@ fn arrindex<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     }
     let bound = |argument: Option<&&[u8]>| argument.map_or(Ok(0), |argument| index(argument));
     let (start, stop) = (bound(args.get(4))?, bound(args.get(5))?);
+    parse::spend_temporary(view.budget(), args[3])?;
     let value = parse::whole_value(args[3])?;
-    let missing = || path::missing(&String::from_utf8_lossy(args[2]), "");
+    let missing = || path::missing(&quoted(args[2]), "");
     let document = find(view, args[1])?.ok_or_else(missing)?;
     let path = Path::optional(Some(&args[2]), view.budget())?;
     let other = |node: &Node| wrong_type("array", node.type_name());

@@ -12,6 +12,7 @@ use crate::access::{Txn, View};
 use crate::argument::{Answer, into_reply};
 use crate::command::{AccessRule, Args, Command, Flags, KeyAccess, Run, Spec};
 use crate::events::{Class, Events};
+use crate::quote::quoted;
 
 pub(super) const STRAPPEND: Command = Command {
     spec: Spec {
@@ -35,6 +36,7 @@ fn strappend(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         _ => (Some(&args[2]), &args[3]),
     };
     let path = path_of_existing(txn, args[1], path)?;
+    parse::spend_temporary(txn.budget(), value)?;
     // Redis reads the value only once it has found a string.
     let mut more = None;
     let lengths = change_each(txn, args[1], &path, Effect::Resizes(value.len()), |mut place| {
@@ -54,7 +56,7 @@ fn strappend(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
 fn read_string(argument: &[u8]) -> Result<String, Reply<'static>> {
     match parse::whole_value(argument)? {
         Node::Text(text) => Ok(text.to_str().into_owned()),
-        other => Err(wrong_type("string", &String::from_utf8_lossy(&print::text(&other)?))),
+        other => Err(wrong_type("string", &quoted(&print::text(&other)?))),
     }
 }
 

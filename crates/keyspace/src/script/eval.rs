@@ -14,6 +14,7 @@ use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Coverage, Flags, Group, KeyAccess, Keys, Run, Spec,
 };
 use crate::keyspace::Keyspace;
+use crate::quote::quoted;
 
 const NO_SCRIPT: Reply<'static> = Reply::error("NOSCRIPT No matching script. Please use EVAL.");
 const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";
@@ -110,7 +111,7 @@ fn eval_sha(engine: &mut Engine, args: Args<'_>, reads_only: bool) -> Reply<'sta
         Ok(keys) => keys,
         Err(error) => return error,
     };
-    let sha = String::from_utf8_lossy(args[1]).to_ascii_lowercase();
+    let sha = quoted(args[1]).to_ascii_lowercase();
     let catalog = engine.context.borrow().draft.overlay().catalog();
     let Some(body) = catalog.script(&sha) else { return NO_SCRIPT };
     if let Err(error) = prepare(engine, &sha, body) {
@@ -270,7 +271,7 @@ const HELP: &[&str] = &[
 fn exists<'v>(view: &'v View<'_>, args: Args<'_>) -> Reply<'v> {
     let catalog = view.catalog();
     let known = |sha: &&[u8]| {
-        let sha = String::from_utf8_lossy(sha).to_ascii_lowercase();
+        let sha = quoted(sha).to_ascii_lowercase();
         Reply::Integer(i64::from(catalog.script(&sha).is_some()))
     };
     Reply::Array(args[2..].iter().map(known).collect())

@@ -3,6 +3,8 @@
 
 use resp::split_words;
 
+use crate::quote::quoted;
+
 /// Flags of a script.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ScriptFlags(pub(crate) u8);
@@ -54,18 +56,18 @@ pub(crate) fn parse_shebang(body: &[u8]) -> Result<(ScriptFlags, usize), String>
     let parts = split_words(&body[..end]).unwrap_or_default();
     let (engine, options) = parts.split_first().ok_or("ERR Invalid engine in script shebang")?;
     if engine != b"#!lua" {
-        let engine = String::from_utf8_lossy(engine);
+        let engine = quoted(engine);
         return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
     }
     let mut flags = ScriptFlags::default();
     for option in options {
         let Some(names) = option.strip_prefix(b"flags=") else {
-            let option = String::from_utf8_lossy(option);
+            let option = quoted(option);
             return Err(format!("ERR Unknown lua shebang option: {option}"));
         };
         for name in names.split(|byte| *byte == b',').filter(|_| !names.is_empty()) {
             let flag = ScriptFlags::named(name).ok_or_else(|| {
-                let name = String::from_utf8_lossy(name);
+                let name = quoted(name);
                 format!("ERR Unexpected flag in script shebang: {name}")
             })?;
             flags = flags.and(flag);

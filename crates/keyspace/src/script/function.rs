@@ -16,6 +16,7 @@ use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Coverage, Flags, KeyAccess, Run, Spec,
 };
 use crate::glob;
+use crate::quote::quoted;
 use crate::rdb::{PayloadError, dump_libraries, load_libraries};
 
 const CALL_ARGS: &[Arg] = &[
@@ -347,7 +348,7 @@ fn list<'v>(view: &'v View<'_>, args: Args<'_>) -> Reply<'v> {
                 return Reply::error("ERR library name argument was not given");
             }
             _ => {
-                let word = String::from_utf8_lossy(word);
+                let word = quoted(word);
                 return Reply::Error(format!("ERR Unknown argument {word}").into());
             }
         };
@@ -389,7 +390,7 @@ fn describe(name: &str, library: &Library, with_code: bool) -> Reply<'static> {
 fn load(engine: &mut Engine, args: Args<'_>) -> Reply<'static> {
     let (code, options) = args[2..].split_last().expect("the arity asks for one");
     if let Some(option) = options.iter().find(|option| !is(option, "REPLACE")) {
-        let option = String::from_utf8_lossy(option);
+        let option = quoted(option);
         return Reply::Error(format!("ERR Unknown option given: {option}").into());
     }
     let before = engine.context.borrow().draft.overlay().catalog();
@@ -461,7 +462,7 @@ fn library_name_of(code: &[u8]) -> Result<String, String> {
     for option in options {
         let (key, value) = option.split_at_checked(5).unwrap_or((option, b""));
         if !key.eq_ignore_ascii_case(b"name=") {
-            let option = String::from_utf8_lossy(option);
+            let option = quoted(option);
             return Err(format!("ERR Invalid metadata value given: {option}"));
         }
         if name.replace(value).is_some() {
@@ -473,7 +474,7 @@ fn library_name_of(code: &[u8]) -> Result<String, String> {
     if !is_name(name) {
         return Err(format!("ERR {BAD_NAME}"));
     }
-    let engine = String::from_utf8_lossy(&engine[2..]);
+    let engine = quoted(&engine[2..]);
     if !engine.eq_ignore_ascii_case("lua") {
         return Err(format!("ERR Engine '{engine}' not found"));
     }
@@ -493,7 +494,7 @@ fn delete(engine: &mut Engine, args: Args<'_>) -> Reply<'static> {
 
 /// The error of subcommands whose number of arguments Redis checks only when they run.
 fn wrong_count(subcommand: &[u8]) -> Reply<'static> {
-    let name = String::from_utf8_lossy(subcommand);
+    let name = quoted(subcommand);
     let why = "unknown subcommand or wrong number of arguments for";
     Reply::Error(format!("ERR {why} '{name}'. Try FUNCTION HELP.").into())
 }

@@ -21,6 +21,7 @@ use crate::command::{
 };
 use crate::events::Events;
 use crate::psync::Repeat;
+use crate::quote::quoted;
 
 const GROUP: Arg = Arg::new("group", ArgKind::String);
 const CONSUMER: Arg = Arg::new("consumer", ArgKind::String);
@@ -259,7 +260,7 @@ impl Options {
 }
 
 fn unrecognized(option: &[u8]) -> Reply<'static> {
-    let option = String::from_utf8_lossy(option);
+    let option = quoted(option);
     Reply::Error(Cow::Owned(format!("ERR Unrecognized XCLAIM option '{option}'")))
 }
 

@@ -51,6 +51,7 @@ use crate::command::{Args, Command};
 use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::pages::Shared;
+use crate::quote::quoted;
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, WireWriter};
 
@@ -160,21 +161,21 @@ impl Stream {
 
 /// The error of XPENDING, XCLAIM and XAUTOCLAIM if the key or the group does not exist.
 fn no_key_or_group(key: &[u8], group: &[u8]) -> Reply<'static> {
-    let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
+    let (key, group) = (quoted(key), quoted(group));
     Reply::Error(Cow::Owned(format!("NOGROUP No such key '{key}' or consumer group '{group}'")))
 }
 
 /// The error of XGROUP and XINFO if the key exists, but not the group.
 fn no_group(key: &[u8], group: &[u8]) -> Reply<'static> {
-    let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
+    let (key, group) = (quoted(key), quoted(group));
     let text = format!("NOGROUP No such consumer group '{group}' for key name '{key}'");
     Reply::Error(Cow::Owned(text))
 }
 
 /// The error of a subcommand with wrong arguments.
 fn bad_subcommand(args: Args<'_>) -> Reply<'static> {
-    let command = String::from_utf8_lossy(args[0]).to_uppercase();
-    let subcommand = String::from_utf8_lossy(args[1]);
+    let command = quoted(args[0]).to_uppercase();
+    let subcommand = quoted(args[1]);
     Reply::Error(Cow::Owned(format!(
         "ERR unknown subcommand or wrong number of arguments for '{subcommand}'. \
          Try {command} HELP."

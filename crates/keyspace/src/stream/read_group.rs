@@ -23,6 +23,7 @@ use crate::command::{
 use crate::events::Events;
 use crate::keyspace::{Call, Keyspace};
 use crate::psync::Repeat;
+use crate::quote::quoted;
 use crate::slot::slot_of;
 use crate::slot_data::data_of;
 
@@ -212,7 +213,7 @@ fn xreadgroup(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
 }
 
 fn no_group(key: &[u8], group: &[u8]) -> Reply<'static> {
-    let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
+    let (key, group) = (quoted(key), quoted(group));
     Reply::Error(Cow::Owned(format!(
         "NOGROUP No such key '{key}' or consumer group '{group}' in XREADGROUP with GROUP option"
     )))

@@ -1,6 +1,7 @@
 //! Tests of the keyspace's public interface: its commands, and its guarantees about time, pins and
 //! replicas.
 
+mod argument_memory;
 mod budget_of_basic_types;
 mod budget_of_other_types;
 mod counts;

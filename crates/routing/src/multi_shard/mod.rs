@@ -15,6 +15,7 @@ mod scan;
 mod scripts;
 mod search;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -69,9 +70,12 @@ pub fn run(
     command: &'static Command,
     args: Args<'_>,
 ) -> BoxFuture<'static, Gathered> {
-    let client = ShardClient::new(router, db, script_user);
+    let mut client = ShardClient::new(router, db, script_user);
     let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
     async move {
+        if client.room.for_command(&args, 0).await.is_err() {
+            return client.into_gathered(Reply::error(NoRoom::TEXT));
+        }
         let reply = match command.spec.coverage {
             Coverage::Database(DatabaseCommand::Keys) => keys(&client, &args[1]).await,
             Coverage::Database(DatabaseCommand::RandomKey) => counts::random_key(&client).await,
@@ -90,7 +94,7 @@ pub fn run(
 
 async fn keys(client: &ShardClient, pattern: &[u8]) -> Reply<'static> {
     let args_for = |_, slots: &[u16]| {
-        vec![b"ringfort.keys".to_vec(), encode_slots_argument(slots), pattern.to_vec()]
+        vec![Cow::from(b"ringfort.keys"), encode_slots_argument(slots).into(), pattern.into()]
     };
     let answers = client.execute_on_owners(0..SLOTS, args_for).await;
     let failure = client.failure(answers.iter().map(|(_, answer)| answer), false);
@@ -110,8 +114,14 @@ pub fn scan(
     slots: Range<u16>,
     args: Vec<Vec<u8>>,
 ) -> BoxFuture<'static, Reply<'static>> {
-    let client = ShardClient::new(router, db, None);
-    async move { scan::run(&client, slots, &args).await }.boxed()
+    let mut client = ShardClient::new(router, db, None);
+    async move {
+        match client.room.for_command(&args, 0).await {
+            Ok(()) => scan::run(&client, slots, &args).await,
+            Err(NoRoom) => Reply::error(NoRoom::TEXT),
+        }
+    }
+    .boxed()
 }
 
 /// Runs a read whose last argument is its only key at that key's shard.

@@ -26,6 +26,12 @@ const HEADERS_BYTES_MAX: usize = 64;
 /// is made, so are its rows.
 const REQUEST_COPIES: usize = 2;
 
+/// A command is copied for the task that runs it, and once more by some.
+const OWN_COPIES: usize = 2;
+
+/// What a copy of an argument takes beside its text.
+const ARGUMENT_BYTES: usize = 32;
+
 /// Parts of this size take a millisecond to decode or to join.
 pub(super) const QUICK_BYTES_MAX: usize = 128 << 10;
 
@@ -73,13 +79,14 @@ impl SharedRoom {
         }
     }
 
-    /// Waits for the memory of a command that is copied to each shard, and takes `own_bytes` here beside that.
+    /// Waits for the memory of a command that is copied to each shard, and takes `parsed_bytes` here beside that.
     pub(super) async fn for_command(
         &mut self,
-        bytes: usize,
-        own_bytes: usize,
+        args: &[impl AsRef<[u8]>],
+        parsed_bytes: usize,
     ) -> Result<(), NoRoom> {
-        let all_bytes = bytes.saturating_mul(REQUEST_COPIES * self.shards) + own_bytes;
+        let bytes: usize = args.iter().map(|arg| ARGUMENT_BYTES + arg.as_ref().len()).sum();
+        let all_bytes = bytes * (OWN_COPIES + REQUEST_COPIES * self.shards) + parsed_bytes;
         if all_bytes <= QUICK_BYTES_MAX {
             return Ok(());
         }
@@ -213,6 +220,16 @@ mod tests {
         let starts =
             ["*70\r\n$1\r\n", "*2\r\n$1\r\n0\r\n*80\r\n", "*2\r\n$9\r\na\n*80\r\n", "$3\r\n*90"];
         assert_eq!(starts.map(|start| announced_elements(start.as_bytes())), [70, 80, 2, 0]);
+    }
+
+    #[tokio::test]
+    async fn a_long_command_needs_room_for_each_shard_beside_that_of_the_parts() {
+        let (memory, args) = (Arc::new(Memory::default()), [vec![0; 10 * MB]]);
+        memory.set_limit(380 * MB);
+        assert_eq!(SharedRoom::new(&memory, 30).for_command(&args, 0).await, Err(NoRoom));
+        let mut room = SharedRoom::new(&memory, 3);
+        assert!(room.for_command(&args, 0).await.is_ok() && room.for_part(5 * MB).await.is_ok());
+        assert!(memory.held_bytes(Account::Replies) > (80 + 30) * MB);
     }
 
     #[tokio::test]

@@ -8,6 +8,7 @@
 //! A call asks only the owners of the next slots: of as many as should have COUNT keys, judging by this node's replica.
 //! It advances as far as the slowest of them, and asks for more slots if those had too few keys.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use keyspace::slot::{SLOTS, slot_of};
@@ -88,9 +89,8 @@ pub(super) async fn run(
         let options = with_count(&args[1..], count - found.len() as u64);
         let args_for = |shard, slots: &[u16]| {
             let cursor = from.for_shard(shard).within_shard().to_string().into_bytes();
-            let mut args = vec![b"ringfort.scan".to_vec(), encode_slots_argument(slots), cursor];
-            args.extend(options.iter().cloned());
-            args
+            let head = [b"ringfort.scan".to_vec(), encode_slots_argument(slots), cursor];
+            head.into_iter().map(Cow::from).chain(options.iter().map(Cow::from)).collect()
         };
         let answers = client.execute_on_owners(from.slot..end, args_for).await;
         if let Some(error) = client.failure(answers.iter().map(|(_, answer)| answer), false) {

@@ -4,6 +4,7 @@
 //! finds every acknowledged write. It locks nothing, and may see only some shards' part of a transaction that is under
 //! way.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,7 +141,7 @@ async fn ask(client: &ShardClient, round: &Round, args: Args<'_>) -> Vec<(u32, V
         let is_left = |slot: &u16| answers.iter().all(|(shard, _)| *shard != topology.owner(*slot));
         let args_for = |_, slots: &[u16]| {
             let head = [b"ringfort.search".to_vec(), encode_slots_argument(slots), round.clone()];
-            head.into_iter().chain(args.iter().map(|arg| arg.to_vec())).collect()
+            head.into_iter().map(Cow::from).chain(args.iter().copied().map(Cow::from)).collect()
         };
         let left: Vec<u16> = (0..SLOTS).filter(is_left).collect();
         answers.extend(client.execute_on_owners(left, args_for).await);
@@ -197,7 +198,7 @@ impl Searching {
         let bytes = args.iter().map(|arg| arg.len()).sum();
         let parsed_bytes = copying(bytes, || Request::weigh(args));
         // The thread that joins the parts reads its own copy.
-        let reserved = self.client.room.for_command(bytes, 2 * parsed_bytes + bytes).await;
+        let reserved = self.client.room.for_command(args, 2 * parsed_bytes).await;
         reserved.map_err(|NoRoom| Error::TooLarge)?;
         let request = copying(parsed_bytes, || Request::parse(args))?;
         let answer = self.query_if_allowed(&request, args).await;

@@ -120,7 +120,9 @@ pub(super) fn spend_on_reading(path: &str, budget: &Budget) -> Result<(), Budget
     if path.len() <= SHORT_BYTES_MAX {
         return Ok(());
     }
-    budget.spend_bytes(BYTES_PER_BYTE * path.len() + (2 * patterns + groups) * PATTERN_BYTES_MAX)
+    let bytes = BYTES_PER_BYTE * path.len() + (2 * patterns + groups) * PATTERN_BYTES_MAX;
+    budget.spend_bytes(bytes)?;
+    budget.spend_temporary(bytes)
 }
 
 impl<'d> Search<'d, '_> {

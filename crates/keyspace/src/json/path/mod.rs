@@ -90,9 +90,7 @@ fn spend_on_lists(argument: &[u8], budget: &Budget) -> Result<(), BudgetExceeded
         return Ok(());
     }
     let commas = argument.iter().filter(|byte| **byte == b',').count();
-    let bytes = TEXT_COPIES * argument.len() + LISTED_BYTES * commas;
-    budget.take_room(bytes)?;
-    budget.spend_memory(bytes)
+    budget.spend_temporary(TEXT_COPIES * argument.len() + LISTED_BYTES * commas)
 }
 
 impl Path {
