@@ -158,6 +158,7 @@ pub const CASES: [Case; 48] = [
     exclusive(case("handshakes", "9,000 TLS handshakes begin at one machine", handshakes)),
     exclusive(case("large-index", "an index does not fit, until keys are deleted", large_index)),
     exclusive(case("large-fields", "a key has 7 million different tags, or words", large_fields)),
+    case("long-arguments", "6 clients send long expressions, patterns and paths", long_arguments),
 ];
 
 fn slow_pipelines(load: &Load) {
@@ -493,6 +494,28 @@ fn large_searches(load: &Load) {
         client.send(&words(&format!("FT.SEARCH documents * LIMIT 0 {}", load.documents())));
         load.dawdle();
         assert_eq!(client.success().strings, 5 * load.documents());
+    });
+}
+
+/// A machine would need many times their size to read them, or to copy them for each shard.
+fn long_arguments(load: &Load) {
+    let list = |start: &str, item: &str, end: &str| {
+        [start, &item.repeat(load.scaled(20_000_000) / item.len()), end].concat()
+    };
+    let filters = format!(" FILTER {}1", "-1+".repeat(60_000)).repeat(load.scaled(60));
+    let lines = [
+        format!("FT.AGGREGATE documents unwritten{filters}"),
+        list("KEYS ", "x", ""),
+        list("JSON.ARRINDEX listed $ [", "[0],", "0]"),
+        list("JSON.DEL listed $[", "'',", "'']"),
+    ];
+    load.clients(6, |client, _| {
+        client.call(&words("JSON.SET listed $ []"));
+        for line in &lines {
+            client.send(&words(line));
+            let error = client.summary().error;
+            assert!(error.as_ref().is_none_or(|it| it.starts_with("OOM ")), "{error:?}");
+        }
     });
 }
 

@@ -37,17 +37,19 @@ struct Kept {
 }
 
 impl Moments {
-    /// Those that are kept already may have up to `bytes_max`.
-    pub(super) fn keep(&self, number: u64, seen: Seen, bytes_max: usize) -> Result<()> {
+    /// Fails unless another one may be kept. Those that are kept already may have up to `bytes_max`.
+    pub(super) fn admit(&self, bytes_max: usize) -> Result<()> {
+        let all = self.0.lock();
+        (all.len() < MOMENTS_MAX).then_some(()).ok_or(Error::TooLong)?;
+        let bytes: usize = all.values().map(|it| it.bytes).sum();
+        if bytes <= bytes_max { Ok(()) } else { Err(NO_ROOM.into()) }
+    }
+
+    /// Keeps one that was admitted.
+    pub(super) fn keep(&self, number: u64, seen: Seen) {
         let kept =
             Kept { bytes: seen.bytes(), seen: Arc::new(seen), end: Instant::now() + UNUSED_MAX };
-        let mut all = self.0.lock();
-        (all.len() < MOMENTS_MAX).then_some(()).ok_or(Error::TooLong)?;
-        (all.values().map(|it| it.bytes).sum::<usize>() <= bytes_max)
-            .then_some(())
-            .ok_or(NO_ROOM)?;
-        all.insert(number, kept);
-        Ok(())
+        self.0.lock().insert(number, kept);
     }
 
     /// Searches a moment.

@@ -296,6 +296,10 @@ fn draft_part(
     let kept = stored.and_then(|stored| keyspace.indexes.find(definition, stored));
     let (is_kept, live, budget) =
         (kept.is_some(), kept.unwrap_or_else(own), Budget::holding_writes());
+    if is_kept && matches!(reading.round.moment, Moment::Keep(_)) {
+        // Before the draft's keys are copied, for which writes wait.
+        keyspace.indexes.moments.admit(keyspace.indexes.limit().copies_bytes)?;
+    }
     let pinned = loop {
         let pinned = live.current(keyspace, true);
         match pinned.filter(|it| it.built.is_whole() || request.accepts_unfinished()) {
@@ -324,9 +328,8 @@ fn draft_part(
         }
         Moment::Keep(_) if !is_kept => Ok(Part::wait(Wait::Building(0))),
         Moment::Keep(number) => {
-            let (moments, bytes_max) =
-                (&keyspace.indexes.moments, keyspace.indexes.limit().copies_bytes);
-            moments.keep(number, seen, bytes_max).map(|()| Part::wait(Wait::Unsettled))
+            keyspace.indexes.moments.keep(number, seen);
+            Ok(Part::wait(Wait::Unsettled))
         }
         _ => reading.answer(&seen),
     }

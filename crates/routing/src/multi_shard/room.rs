@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use memory::{Account, Held, Lane, Memory, NoRoom};
+use memory::{Account, Held, Lane, Memory, NoRoom, SMALL_BYTES_MAX};
 use resp::Reply;
 use tokio::sync::Mutex;
 
@@ -93,6 +93,11 @@ impl SharedRoom {
         self.command_bytes = all_bytes;
         let (held, _) = self.reserved.get_mut();
         held.grow(held.bytes() + all_bytes).await
+    }
+
+    /// Whether the command alone needs more than the process has beside its data.
+    pub(super) fn is_hopeless(&self) -> bool {
+        self.command_bytes > SMALL_BYTES_MAX.max(self.memory.plan().beside_data_bytes)
     }
 
     /// Counts a part as on its way until [`SharedRoom::end_part`].
@@ -226,10 +231,12 @@ mod tests {
     async fn a_long_command_needs_room_for_each_shard_beside_that_of_the_parts() {
         let (memory, args) = (Arc::new(Memory::default()), [vec![0; 10 * MB]]);
         memory.set_limit(380 * MB);
-        assert_eq!(SharedRoom::new(&memory, 30).for_command(&args, 0).await, Err(NoRoom));
+        let mut room = SharedRoom::new(&memory, 30);
+        assert!(room.for_command(&args, 0).await.is_err() && room.is_hopeless());
+        drop(room);
         let mut room = SharedRoom::new(&memory, 3);
         assert!(room.for_command(&args, 0).await.is_ok() && room.for_part(5 * MB).await.is_ok());
-        assert!(memory.held_bytes(Account::Replies) > (80 + 30) * MB);
+        assert!(memory.held_bytes(Account::Replies) > (80 + 30) * MB && !room.is_hopeless());
     }
 
     #[tokio::test]

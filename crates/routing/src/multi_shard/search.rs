@@ -175,7 +175,7 @@ impl Searching {
             self.client.gives_way = true;
             let answer = self.read(args).await;
             match &answer {
-                Err(Error::TooLarge) => {}
+                Err(Error::TooLarge) if !self.client.room.is_hopeless() => {}
                 Err(Error::Refused(text)) if text == NoRoom::TEXT => {}
                 _ => return answer,
             }
