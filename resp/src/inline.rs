@@ -30,11 +30,16 @@ pub(crate) fn split(
 }
 
 /// Splits a line into separate arguments; `None`: a quote is unbalanced. For other texts with the
-/// same syntax, such as a script's first line.
-pub fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let (mut bytes, mut args) = (Vec::new(), Vec::new());
-    split(line, &mut bytes, &mut args).ok()?;
-    Some(args.into_iter().map(|arg| bytes[arg].to_vec()).collect())
+/// same syntax, such as a script's first line. It holds one at a time, since there may be millions.
+pub fn split_words(line: &[u8]) -> Option<impl Iterator<Item = Vec<u8>>> {
+    let mut rest = line;
+    let words = std::iter::from_fn(move || {
+        let (start, mut word) = (rest.iter().position(|byte| !is_space(*byte))?, Vec::new());
+        let after = read_argument(&rest[start..], &mut word);
+        rest = after.as_ref().map_or(&[], |after| after);
+        Some(after.map(|_| word))
+    });
+    words.clone().all(|word| word.is_ok()).then(|| words.flatten())
 }
 
 /// Reads one argument and returns the rest of the line.

@@ -217,6 +217,7 @@ fn settings_without_effect_are_checked_and_stored() {
     );
     assert!(settings.set("slowlog-log-slower-than", "-2").is_err());
     assert!(settings.set("latency-tracking-info-percentiles", "50 101").is_err());
+    assert!(settings.set("latency-tracking-info-percentiles", &"1 ".repeat(2049)).is_err());
 }
 
 #[test]

@@ -7,6 +7,9 @@ use keyspace::events::Classes;
 use super::Kind;
 use crate::InvalidValue;
 
+/// INFO shows each for every command.
+const PERCENTILES_MAX: usize = 2048;
+
 /// A checked value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Value {
@@ -120,6 +123,9 @@ pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, InvalidValue> {
             Err(_) => Err("argument couldn't be parsed as an octal number".into()),
         },
         Kind::SavePoints => parse_save_points(text),
+        Kind::Percentiles if text.split_ascii_whitespace().count() > PERCENTILES_MAX => {
+            Err(format!("there are more than {PERCENTILES_MAX} percentiles: name fewer").into())
+        }
         Kind::Percentiles => {
             let is_one = |word: &str| word.parse::<f64>().is_ok_and(|n| (0.0..=100.0).contains(&n));
             // Without the space, it could be a decimal comma.

@@ -5,12 +5,19 @@ use std::sync::atomic::Ordering;
 
 use super::{Buffer, Client, TrackingFlag};
 
+/// Lists and logs show at most so much of a name.
+const SHOWN_BYTES_MAX: usize = 1 << 10;
+
+pub(super) fn shown(name: &[u8]) -> &[u8] {
+    &name[..name.len().min(SHOWN_BYTES_MAX)]
+}
+
 impl Client {
     /// The description of a client: one line with Redis' fields.
     pub fn describe(&self, command: &str, now_ms: u64) -> String {
         let seconds_since = |ms: u64| now_ms.saturating_sub(ms) / 1000;
         let read = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-        let (names, output_bytes) = (self.names(), self.output_bytes());
+        let (names, output_bytes) = (self.shown_names(), self.output_bytes());
         let mut line = String::with_capacity(320);
         let text = String::from_utf8_lossy;
         // Writing to a String cannot fail.
@@ -40,7 +47,7 @@ impl Client {
             self.buffered_bytes(),
             if output_bytes > 0 { "rw" } else { "r" },
             command,
-            text(&self.user().name),
+            text(shown(&self.user().name)),
             match self.tracking(TrackingFlag::On) {
                 true => i64::try_from(read(&self.redirect)).unwrap_or(i64::MAX),
                 false => -1,

@@ -152,9 +152,22 @@ pub struct Client {
 }
 
 impl Client {
-    /// The names that it set.
-    pub fn names(&self) -> ClientNames {
-        self.names.lock().clone()
+    /// CLIENT GETNAME.
+    pub fn name(&self) -> Vec<u8> {
+        self.names.lock().name.clone()
+    }
+
+    /// The names that it set, for lists and logs, which copy them many times. Very long ones are cut.
+    pub fn shown_names(&self) -> ClientNames {
+        let ClientNames { name, lib_name, lib_ver } = &*self.names.lock();
+        let [name, lib_name, lib_ver] =
+            [name, lib_name, lib_ver].map(|it| describe::shown(it).to_vec());
+        ClientNames { name, lib_name, lib_ver }
+    }
+
+    /// Whether they pass a test.
+    pub fn has_names(&self, passes: impl FnOnce(&ClientNames) -> bool) -> bool {
+        passes(&self.names.lock())
     }
 
     /// Their length together.
@@ -465,7 +478,8 @@ impl Clients {
     pub fn adopt(&self, old: &Client) -> Arc<Client> {
         let addresses = (old.addr, old.laddr, old.listener);
         let new = self.insert(old.id, old.stream.clone(), addresses, old.connected_at_ms);
-        (*new.names.lock(), *new.user.lock()) = (old.names(), old.user());
+        let names = old.names.lock().clone();
+        (*new.names.lock(), *new.user.lock()) = (names, old.user());
         new.note_turn(old.last_active_ms.load(Ordering::Relaxed), old.last_command());
         new.note_queued(old.multi_len.load(Ordering::Relaxed));
         for (to, from) in [(&new.db, &old.db), (&new.resp, &old.resp)] {

@@ -229,12 +229,12 @@ mod tests {
         assert!(refused("hello 3 setname foo").starts_with("NOAUTH HELLO must be called with"));
         assert!(refused("hello").starts_with("NOAUTH HELLO must be called with"));
         assert_eq!((session.authenticated, session.protocol), (false, Protocol::Resp2));
-        assert_eq!(session.client.names().name, b"");
+        assert_eq!(session.client.name(), b"");
 
         let line = split("hello 3 auth default no auth default secret setname foo");
         assert_eq!(apply_hello(&mut session, &users, false, &line, &mut None), Ok(()));
         assert_eq!((session.authenticated, session.protocol), (true, Protocol::Resp3));
-        assert_eq!(session.client.names().name, b"foo");
+        assert_eq!(session.client.name(), b"foo");
     }
 
     const WRONG_PASSWORD_TEXT: &str =

@@ -264,7 +264,7 @@ fn attribute(value: &[u8], what: &str) -> Result<Vec<u8>, Reply<'static>> {
 }
 
 fn getname(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
-    let name = scope.session.client.names().name;
+    let name = scope.session.client.name();
     if name.is_empty() { Reply::Null } else { Reply::Bulk(name.into()) }
 }
 

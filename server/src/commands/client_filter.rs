@@ -235,9 +235,9 @@ impl Wanted {
             Wanted::Addr(addr) => is(client.addr, addr),
             Wanted::LocalAddr(addr) => is(client.laddr, addr),
             Wanted::Ip(ip) => client.addr.ip().to_string().as_bytes() == ip,
-            Wanted::Name(name) => client.names().name == *name,
-            Wanted::LibName(name) => client.names().lib_name == *name,
-            Wanted::LibVer(version) => client.names().lib_ver == *version,
+            Wanted::Name(name) => client.has_names(|it| it.name == *name),
+            Wanted::LibName(name) => client.has_names(|it| it.lib_name == *name),
+            Wanted::LibVer(version) => client.has_names(|it| it.lib_ver == *version),
             Wanted::Flags(wanted) => {
                 let flags = client.flags();
                 wanted.iter().all(|flag| flags.as_bytes().contains(flag))

@@ -25,6 +25,9 @@ use crate::node::Node;
 use crate::protection::{self, PROTECTED_MODE};
 use crate::shared_config::{self, UpdateError, settings as shared_settings};
 
+/// A setting's name or value. Reading one can take many times its length.
+const ARGUMENT_BYTES_MAX: usize = 64 << 10;
+
 /// The container.
 pub(super) const CONFIG: ServerCommand = ServerCommand {
     spec: Spec {
@@ -199,6 +202,10 @@ fn matching_settings(settings: &Settings, limits: Limits, patterns: Args<'_>) ->
 }
 
 fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'static>> {
+    if args.iter().any(|arg| arg.len() > ARGUMENT_BYTES_MAX) {
+        let error = "ERR CONFIG SET failed - a name or value is longer than 64 KB: shorten it";
+        return std::future::ready(Reply::error(error)).boxed();
+    }
     let node = scope.node.clone();
     let client = scope.session.client.id;
     // Only the names are logged: a value may be a secret.

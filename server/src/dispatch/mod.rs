@@ -357,7 +357,7 @@ impl Dispatch {
             self.node.metrics.log_commands(
                 commands,
                 &client.addr.to_string(),
-                &client.names().name,
+                &client.shown_names().name,
             );
         }
     }

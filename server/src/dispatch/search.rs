@@ -46,7 +46,7 @@ impl Dispatch {
                 node.metrics.log_commands(
                     meter.take_logged(),
                     &client.addr.to_string(),
-                    &client.names().name,
+                    &client.shown_names().name,
                 );
             }
             gathered

@@ -27,6 +27,32 @@ fn a_reply_is_not_built_without_the_memory_for_it() {
     assert!(node.process.peak_bytes() < 200 * MB as u64, "{}", node.process.peak_bytes());
 }
 
+#[test]
+fn a_long_text_is_not_divided_into_millions_of_words() {
+    let (node, words) = (Standalone::start(&[]), "1 ".repeat(5 * MB));
+    let (mut client, script) = (node.client(), format!("#!lua {words}\nreturn"));
+    let before = node.process.peak_bytes() as usize;
+    assert!(client.call(&["CONFIG", "SET", "save", &words]).is_error());
+    assert!(client.call(&["EVAL", &script, "0"]).is_error());
+    assert!(client.call(&["FUNCTION", "LOAD", &script]).is_error());
+    let added = node.process.peak_bytes() as usize - before;
+    assert!(added < 15 * words.len(), "it took {} MB", added / MB);
+}
+
+#[test]
+fn lists_and_logs_have_only_the_beginning_of_a_long_name() {
+    let (node, name) = (Standalone::start(&["slowlog-log-slower-than=0"]), "n".repeat(MB));
+    let mut client = node.client();
+    client.call(&["CLIENT", "SETNAME", &name]);
+    client.call(&["CLIENT", "SETINFO", "lib-name", &name]);
+    assert!(call(&mut client, "AUTH nobody secret").is_error());
+    for line in ["CLIENT LIST", "ACL LOG", "SLOWLOG GET 1"] {
+        let shown = call(&mut client, line).to_string();
+        assert!(shown.contains(&name[..1024]) && !shown.contains(&name[..1025]), "{line}");
+    }
+    assert!(call(&mut client, "CLIENT GETNAME").text() == name);
+}
+
 /// Runs a command for each number up to `count`, which is `n` in its arguments.
 fn repeat(client: &mut Client, count: usize, args: &str) {
     for first in (1..=count).step_by(1000) {
@@ -109,6 +135,18 @@ fn keys_of_several_shards_take_more() {
     let mut client = Client::connect(cluster.ports()[0]).expect("it listens");
     assert!(is_oom(&block_on(&mut client, 50_000)));
     assert_eq!(block_on(&mut client, 500), Value::Null);
+}
+
+#[test]
+fn a_long_argument_is_not_repeated_for_each_key_of_several_shards() {
+    let cluster = Cluster::start(3, 1, &["single-redis=yes"]);
+    let mut client = Client::connect(cluster.ports()[0]).expect("it listens");
+    let (name, keys) = ("n".repeat(MB), Vec::from_iter((0..1000).map(|n| n.to_string())).join(" "));
+    call(&mut client, &format!(r#"JSON.SET 7 $ {{"{name}":1}}"#));
+    let found = call(&mut client, &format!("JSON.MGET {keys} $.{name}"));
+    assert_eq!(found.items()[6..8], [Value::Null, Value::Bulk(b"[1]".to_vec())]);
+    let read = format!("XREADGROUP GROUP g {name} STREAMS {keys}{}", " >".repeat(1000));
+    assert!(call(&mut client, &read).to_string().contains("are too long for so many streams"));
 }
 
 #[test]

@@ -15,6 +15,12 @@ use crate::slot::{SLOTS, slot_of};
 const CURSOR_HASH_BITS: u32 = 32;
 const CURSOR_MASK: u64 = (1 << 46) - 1;
 
+/// Each part repeats the arguments that are about all keys. Up to this size, they fit into what is reserved for its key.
+const SHARED_BYTES_MAX: usize = 256;
+
+/// What all parts of a command may repeat beyond that.
+const REPEATED_BYTES_MAX: usize = 256 << 10;
+
 /// How to join the replies to a command's parts.
 #[derive(Clone, Debug)]
 pub struct Plan(Join);
@@ -62,6 +68,9 @@ impl Plan {
         {
             let text = format!("ERR wrong number of arguments for '{}' command", command.spec.name);
             return Some(Plan(Join::Known(Reply::Error(text.into()))));
+        }
+        if repeats_too_much(command, args, &keys) {
+            return None;
         }
         let has_only_keys = keys.len() == args.len() - 1;
         if matches!(merge, Merge::Sum) && has_only_keys && keys.len() > usize::from(SLOTS) {
@@ -232,6 +241,17 @@ pub(super) fn with_one_key<'a>(
     part.extend_from_slice(&args[key..key + width]);
     part.extend_from_slice(&args[first + keys.len() * width..]);
     part
+}
+
+/// Whether a part for each key would be far larger than the command, as with a long path of JSON.MGET.
+pub(super) fn repeats_too_much(command: &Command, args: Args<'_>, keys: &[usize]) -> bool {
+    if keys.len() < 2 {
+        return false;
+    }
+    let [one, other] = [0, 1].map(|ordinal| with_one_key(command, args, keys, ordinal));
+    let shared = one.iter().zip(&other).filter(|(one, other)| std::ptr::eq(**one, **other));
+    let bytes: usize = shared.map(|(arg, _)| arg.len()).sum();
+    bytes.saturating_sub(SHARED_BYTES_MAX) * (keys.len() - 1) > REPEATED_BYTES_MAX
 }
 
 /// The items of an array.

@@ -3,7 +3,7 @@
 use resp::{ArgVec, Reply};
 
 use super::copies::Copies;
-use super::plan::{Plan, key_indexes, with_one_key};
+use super::plan::{Plan, key_indexes, repeats_too_much, with_one_key};
 use super::{Spread, copies, moves};
 use crate::argument::SYNTAX;
 use crate::command::{Args, Group};
@@ -159,6 +159,12 @@ impl Remote {
     fn streams(&mut self, call: &Call<'_>) -> Sent {
         let Call { command, args, db } = *call;
         let keys = key_indexes(command, args);
+        if repeats_too_much(command, args, &keys) {
+            return Ok(Reply::error(
+                "ERR the names of the group and the consumer are too long for so many streams in different slots: \
+                 shorten them, or read fewer streams at once",
+            ));
+        }
         // XREADGROUP changes nothing if it fails for any stream.
         let failing = if command.run.writes() { self.failing_stream(call, &keys)? } else { None };
         let mut parts = EntryWriter::default();

@@ -53,16 +53,16 @@ pub(crate) fn parse_shebang(body: &[u8]) -> Result<(ScriptFlags, usize), String>
         return Ok((ScriptFlags::EVAL_COMPAT, 0));
     }
     let end = body.iter().position(|byte| *byte == b'\n').ok_or("ERR Invalid script shebang")?;
-    let parts = split_words(&body[..end]).unwrap_or_default();
-    let (engine, options) = parts.split_first().ok_or("ERR Invalid engine in script shebang")?;
+    let mut words = split_words(&body[..end]).into_iter().flatten();
+    let engine = words.next().ok_or("ERR Invalid engine in script shebang")?;
     if engine != b"#!lua" {
-        let engine = quoted(engine);
+        let engine = quoted(&engine);
         return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
     }
     let mut flags = ScriptFlags::default();
-    for option in options {
+    for option in words {
         let Some(names) = option.strip_prefix(b"flags=") else {
-            let option = quoted(option);
+            let option = quoted(&option);
             return Err(format!("ERR Unknown lua shebang option: {option}"));
         };
         for name in names.split(|byte| *byte == b',').filter(|_| !names.is_empty()) {

@@ -456,29 +456,28 @@ fn library_name_of(code: &[u8]) -> Result<String, String> {
     }
     const INVALID: &str = "ERR Invalid library metadata";
     let end = code.iter().position(|byte| *byte == b'\n').ok_or(INVALID)?;
-    let parts = split_words(&code[..end]).unwrap_or_default();
-    let (engine, options) = parts.split_first().ok_or(INVALID)?;
-    let mut name = None;
-    for option in options {
-        let (key, value) = option.split_at_checked(5).unwrap_or((option, b""));
+    let mut words = split_words(&code[..end]).into_iter().flatten();
+    let (engine, mut name) = (words.next().ok_or(INVALID)?, None);
+    for option in words {
+        let (key, value) = option.split_at_checked(5).unwrap_or((&option, b""));
         if !key.eq_ignore_ascii_case(b"name=") {
-            let option = quoted(option);
+            let option = quoted(&option);
             return Err(format!("ERR Invalid metadata value given: {option}"));
         }
-        if name.replace(value).is_some() {
+        if name.replace(value.to_vec()).is_some() {
             let why = "ERR Invalid metadata value, name argument was given multiple times";
             return Err(why.into());
         }
     }
     let name = name.ok_or("ERR Library name was not given")?;
-    if !is_name(name) {
+    if !is_name(&name) {
         return Err(format!("ERR {BAD_NAME}"));
     }
     let engine = quoted(&engine[2..]);
     if !engine.eq_ignore_ascii_case("lua") {
         return Err(format!("ERR Engine '{engine}' not found"));
     }
-    Ok(String::from_utf8_lossy(name).into_owned())
+    Ok(String::from_utf8_lossy(&name).into_owned())
 }
 
 fn delete(engine: &mut Engine, args: Args<'_>) -> Reply<'static> {
