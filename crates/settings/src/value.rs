@@ -124,7 +124,7 @@ pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, InvalidValue> {
         },
         Kind::SavePoints => parse_save_points(text),
         Kind::Percentiles if text.split_ascii_whitespace().count() > PERCENTILES_MAX => {
-            Err(format!("there are more than {PERCENTILES_MAX} percentiles: name fewer").into())
+            Err("there are more than 2048 percentiles: name fewer".into())
         }
         Kind::Percentiles => {
             let is_one = |word: &str| word.parse::<f64>().is_ok_and(|n| (0.0..=100.0).contains(&n));

@@ -250,7 +250,7 @@ pub(super) fn repeats_too_much(command: &Command, args: Args<'_>, keys: &[usize]
     }
     let [one, other] = [0, 1].map(|ordinal| with_one_key(command, args, keys, ordinal));
     let shared = one.iter().zip(&other).filter(|(one, other)| std::ptr::eq(**one, **other));
-    let bytes: usize = shared.map(|(arg, _)| arg.len()).sum();
+    let bytes: usize = shared.map(|(arg, _)| size_of::<u32>() + arg.len()).sum();
     bytes.saturating_sub(SHARED_BYTES_MAX) * (keys.len() - 1) > REPEATED_BYTES_MAX
 }
 

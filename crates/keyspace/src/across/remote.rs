@@ -161,8 +161,8 @@ impl Remote {
         let keys = key_indexes(command, args);
         if repeats_too_much(command, args, &keys) {
             return Ok(Reply::error(
-                "ERR the names of the group and the consumer are too long for so many streams in different slots: \
-                 shorten them, or read fewer streams at once",
+                "ERR the names or options are too long for so many streams in different slots: shorten \
+                 them, or read fewer streams at once",
             ));
         }
         // XREADGROUP changes nothing if it fails for any stream.
