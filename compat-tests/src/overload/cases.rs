@@ -51,7 +51,7 @@ const fn holding(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 49] = [
+pub const CASES: [Case; 50] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -159,6 +159,7 @@ pub const CASES: [Case; 49] = [
     exclusive(case("large-index", "an index does not fit, until keys are deleted", large_index)),
     exclusive(case("large-fields", "a key has 7 million different tags, or words", large_fields)),
     case("long-arguments", "6 clients send long expressions, patterns and paths", long_arguments),
+    holding(case("script-messages", "3 scripts publish 60 MB each", script_messages)),
 ];
 
 fn slow_pipelines(load: &Load) {
@@ -577,6 +578,17 @@ fn crowd(load: &Load, count: usize, commands: &[&[&str]]) -> Vec<TcpStream> {
         socket
     };
     (0..load.scaled(count)).map(connect).collect()
+}
+
+fn script_messages(load: &Load) {
+    let _subscribers = crowd(load, 30, &[&["SUBSCRIBE", "bulk"]]);
+    let script =
+        format!("for _ = 1, {} do redis.call('PUBLISH', 'bulk', ARGV[1]) end", load.scaled(60));
+    load.clients(3, |client, number| {
+        client.send(&[b"EVAL", script.as_bytes(), b"1", &[b'a' + number as u8], load.value(0)]);
+        let error = client.summary().error;
+        assert!(error.as_ref().is_none_or(|it| it.starts_with("OOM ")), "{error:?}");
+    });
 }
 
 fn subscribers(load: &Load) {

@@ -30,6 +30,9 @@ const KEPT_SILENCES: u32 = 4;
 /// What may wait at a leader. Its clients wait too, so only expiry can add that much.
 const WAITING_BYTES_MAX: usize = 1 << 30;
 
+/// A leader sends so much before it waits for the other processes. Each link holds a copy until then.
+const UNCONFIRMED_BYTES_MAX: usize = 2 << 20;
+
 /// The notices of one entry.
 pub(super) struct Entry {
     applied: AppliedEntry,
@@ -213,7 +216,7 @@ impl Outbox {
 async fn send(post: &Arc<Post>, group: &Group, lost_index: u64, entries: VecDeque<Entry>) {
     let source =
         Source { shard: group.id(), founding: group.founding(), lost_index, settled: None };
-    let (mut ticket, mut turn) = (Ticket::default(), Turn::begin());
+    let (mut ticket, mut turn, mut unconfirmed_bytes) = (Ticket::default(), Turn::begin(), 0);
     for Entry { applied, applied_at, notices, classes, has_notified_shard, .. } in entries {
         let AppliedEntry { term, index, is_ours, .. } = applied;
         if !is_ours && Flaw::SuccessorForgets.is_planted() {
@@ -222,15 +225,20 @@ async fn send(post: &Arc<Post>, group: &Group, lost_index: u64, entries: VecDequ
         let age = if is_ours { None } else { group.has_had_entries_for(term) };
         let age = age.map(|age| age.max(uptime().saturating_sub(applied_at)));
         let age_ms = age.map(|age| u32::try_from(age.as_millis()).unwrap_or(u32::MAX));
-        for (number, notice) in (0..).zip(&notices) {
+        for (number, notice) in (0..).zip(notices) {
             let is_event = matches!(notice, Notice::Event(_));
             let except_shard = (is_event && has_notified_shard).then_some(source.shard);
-            each_publication(notice, classes, |part, publication| {
+            each_publication(&notice, classes, |part, publication| {
                 let position = Position { term, index, ordinal: number * PUBLICATIONS_MAX + part };
                 let origin = Some(Origin { source, position, is_repeated: !is_ours, age_ms });
                 let publication = Publication { except_shard, origin, ..publication };
+                unconfirmed_bytes += publication.channel.len() + publication.message.len();
                 turn.count(post.publish(&publication, Some(&mut ticket), None).here);
             });
+            if unconfirmed_bytes > UNCONFIRMED_BYTES_MAX {
+                unconfirmed_bytes = 0;
+                let _ = post.confirm(std::mem::take(&mut ticket)).await;
+            }
             if turn.is_over() {
                 turn.end().await;
                 turn = Turn::begin();
