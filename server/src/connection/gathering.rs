@@ -30,7 +30,8 @@ impl Connection {
             .dispatch
             .last
             .is_some_and(|spec| spec.flags.has(Flags::READONLY) && !spec.flags.has(Flags::WRITE));
-        let gathered = if only_reads { self.while_connected(answer).await? } else { answer.await };
+        let gathered =
+            if only_reads { self.while_connected(answer, &mut None).await? } else { answer.await };
         self.close_if_unanswered(&gathered.reply).await?;
         if !self.dispatch.silent() || matches!(gathered.reply, Reply::Error(_)) {
             self.put_gathered(gathered).await;
@@ -39,16 +40,18 @@ impl Connection {
         Ok(())
     }
 
-    /// Drops work when its client has left.
+    /// Drops work when its client has left. The searches of one transaction share `ends_at`, which is set then.
     pub(super) async fn while_connected(
         &mut self,
         answer: BoxFuture<'static, Gathered>,
+        ends_at: &mut Option<Instant>,
     ) -> Result<Gathered, End> {
         let asked_at = Instant::now();
         let has_left = async {
             self.stream.disconnected(&self.dispatch.node, &self.dispatch.session).await;
             let may_read_on = asked_at.elapsed() <= HALF_CLOSE_MAX;
-            sleep_until(asked_at + if may_read_on { Hangups::LONG_WAIT } else { PATIENCE }).await;
+            let patience = if may_read_on { Hangups::LONG_WAIT } else { PATIENCE };
+            sleep_until(*ends_at.get_or_insert(asked_at + patience)).await;
         };
         tokio::select! {
             biased;

@@ -59,6 +59,7 @@ impl Connection {
         let numbers =
             data_replies.filter_map(|(it, reply)| Dispatch::later_moment(it, reply.start()));
         let mut moments = KeptMoments::new(&self.dispatch.node.router, numbers);
+        let mut ends_at = None;
         resp::encode_array_header(exec.merge.len(), protocol, out.buffer());
         for queued in &exec.merge {
             let Dispatch { session, node, out, now_ms, .. } = &mut self.dispatch;
@@ -70,7 +71,7 @@ impl Connection {
                         Some(number) => {
                             moments.hand_over(number);
                             let search = self.dispatch.later_search(command, queued, number);
-                            let gathered = self.while_connected(search).await?;
+                            let gathered = self.while_connected(search, &mut ends_at).await?;
                             self.put_gathered(gathered).await;
                         }
                     }
