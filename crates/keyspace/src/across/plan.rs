@@ -15,7 +15,7 @@ use crate::slot::{SLOTS, slot_of};
 const CURSOR_HASH_BITS: u32 = 32;
 const CURSOR_MASK: u64 = (1 << 46) - 1;
 
-/// Each part repeats the arguments that are about all keys. Up to this size, they fit into what is reserved for its key.
+/// Each part repeats the arguments that are about all keys. Up to this size, they fit into its key's reservation.
 const SHARED_BYTES_MAX: usize = 256;
 
 /// What all parts of a command may repeat beyond that.
