@@ -36,7 +36,7 @@ impl Dispatch {
         }
         let (node, client) = (self.node.clone(), self.session.client.clone());
         let searcher = self.searcher(command, self.session.db, Moment::Now);
-        let owned: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
+        let owned = multi_shard::owned_args(args);
         let answer = async move {
             let args: Vec<&[u8]> = owned.iter().map(Vec::as_slice).collect();
             let mut gathered = multi_shard::search(&node.router, searcher, command, &args).await;

@@ -36,7 +36,7 @@ pub use self::search::{KeptMoments, MayRead, Searcher, search};
 pub use crate::any_slots::covers_all_shards;
 use crate::router::Router;
 use parking_lot::Mutex;
-use shard::{Outcome, RunAs, ScriptUser, Segment, TaskReplySink, UnknownCause};
+use shard::{Outcome, RunAs, ScriptUser, Segment, TaskReplySink, UnknownCause, copying};
 
 /// KEYS locks all shards only while each has at most so many keys, which takes some milliseconds.
 const LOCKED_KEYS_MAX: usize = 20_000;
@@ -71,7 +71,7 @@ pub fn run(
     args: Args<'_>,
 ) -> BoxFuture<'static, Gathered> {
     let mut client = ShardClient::new(router, db, script_user);
-    let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
+    let args = owned_args(args);
     async move {
         if client.room.for_command(&args, 0).await.is_err() {
             return client.into_gathered(Reply::error(NoRoom::TEXT));
@@ -90,6 +90,12 @@ pub fn run(
         client.into_gathered(reply)
     }
     .boxed()
+}
+
+/// Copies a command for the task that runs it. Other clients do not wait for that if it is long.
+pub fn owned_args(args: Args<'_>) -> Vec<Vec<u8>> {
+    let bytes = args.iter().map(|arg| arg.len()).sum();
+    copying(bytes, || args.iter().map(|arg| arg.to_vec()).collect())
 }
 
 async fn keys(client: &ShardClient, pattern: &[u8]) -> Reply<'static> {
@@ -198,11 +204,11 @@ impl ShardClient {
         let request = &mut segment.request;
         request.protocol = Protocol::Resp3;
         let command = keyspace::lookup(args).expect("dispatch or this module chose the command");
-        match command.run {
+        copying(args.iter().map(|arg| arg.len()).sum(), || match command.run {
             Run::Read(_) => request.read(db, args, false),
             Run::Draft(_) => request.script(db, args, false, RunAs(self.script_user.clone())),
             _ => request.write(db, args, false),
-        }
+        });
         // A search is logged as a whole.
         PartRequest { segment, is_logged: command.spec.group != Group::Search }
     }

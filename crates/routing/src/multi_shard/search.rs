@@ -23,7 +23,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use super::room::QUICK_BYTES_MAX;
-use super::{Gathered, PartRequest, ShardClient, encode_slots_argument, reply};
+use super::{Gathered, PartRequest, ShardClient, encode_slots_argument, owned_args, reply};
 use crate::router::Router;
 
 /// Rounds that may be repeated because slots or definitions have changed, and the delay before each.
@@ -305,7 +305,7 @@ impl Searching {
             parts.map(Part::overhead_bytes).sum::<usize>()
         };
         let overhead_bytes = room.work(self.bytes, weigh).await;
-        let args: Arc<Vec<Vec<u8>>> = Arc::new(args.iter().map(|arg| arg.to_vec()).collect());
+        let args = Arc::new(owned_args(args));
         // For what its steps add to the parts. It cannot tell that, so it is repeated with more until it fits.
         let mut steps_bytes = STEPS_BYTES_MIN;
         loop {
