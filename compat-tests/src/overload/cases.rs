@@ -504,8 +504,10 @@ fn long_arguments(load: &Load) {
         [start, &item.repeat(load.scaled(20_000_000) / item.len()), end].concat()
     };
     let filters = format!(" FILTER {}1", "-1+".repeat(60_000)).repeat(load.scaled(60));
+    let fields = format!(" {}", "x".repeat(load.scaled(MB))).repeat(30);
     let lines = [
         format!("FT.AGGREGATE documents unwritten{filters}"),
+        format!("FT.SEARCH documents * RETURN 30{fields}"),
         list("KEYS ", "x", ""),
         list("JSON.ARRINDEX listed $ [", "[0],", "0]"),
         list("JSON.DEL listed $[", "'',", "'']"),

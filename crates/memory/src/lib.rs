@@ -111,6 +111,8 @@ pub struct Memory {
     imminent_bytes: AtomicUsize,
     /// The part of the accounts whose holders wait for more.
     waiting_bytes: AtomicUsize,
+    /// What the [waiting requests](Memory::note_waiting_request) hold at least.
+    waiting_requests_bytes: AtomicUsize,
     /// When the accounts exceed this, the process is measured again.
     measure_at_bytes: AtomicUsize,
     table_bytes_max: AtomicUsize,
@@ -171,6 +173,7 @@ impl Memory {
             resident_bytes: AtomicUsize::new(0),
             imminent_bytes: AtomicUsize::new(0),
             waiting_bytes: AtomicUsize::new(0),
+            waiting_requests_bytes: AtomicUsize::new(0),
             measure_at_bytes: AtomicUsize::new(UNMEASURED_BYTES_MAX),
             table_bytes_max: AtomicUsize::new(usize::MAX),
             loading: AtomicUsize::new(0),

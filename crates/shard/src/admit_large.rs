@@ -71,6 +71,7 @@ impl Shard {
                 sleep(CHECK_INTERVAL).await;
             }
         };
+        let _waits = self.memory.note_waiting_request(segment.request.bytes());
         tokio::select! {
             biased;
             held = self.memory.reserve(Account::Work, segment.reply_bytes) => match held {

@@ -107,7 +107,7 @@ impl Reader {
             steps: None,
             is_abandoned: Some(abandonment.0.clone()),
         };
-        let mut is_first = true;
+        let (request_bytes, mut is_first) = (segment.request.reads.bytes(), true);
         loop {
             let had_bytes = if is_first { 0 } else { room.bytes };
             if lack.bytes() > room.bytes {
@@ -126,12 +126,13 @@ impl Reader {
             };
             room.steps =
                 matches!(lane, Lane::Brief | Lane::Locked).then_some(Lane::BRIEF_BYTES_MAX as u64);
-            // A search cannot tell how much more it needs.
-            let guessed_after =
-                Some(had_bytes).filter(|_| matches!((kind, lack), (Kind::Search, Lack::Work(_))));
+            // A search cannot tell how much more it needs. A long request may itself hold what its guess lacks.
+            let is_guess = matches!(lack, Lack::Work(_))
+                && (kind == Kind::Search || request_bytes > QUICK_REQUEST_BYTES_MAX);
+            let wanted = (room.bytes, is_guess.then_some(had_bytes));
             let (turn, held) = tokio::select! {
                 biased;
-                found = self.turn_and_room(lane, room.bytes, guessed_after) => found,
+                found = self.turn_and_room(lane, wanted, request_bytes) => found,
                 () = &mut left => return (segment, ReadResult::Ended(Outcome::NotLeader)),
             };
             let Ok(mut held) = held else { return (segment, self.refusal(kind, had_bytes)) };
@@ -175,9 +176,10 @@ impl Reader {
     async fn turn_and_room(
         &self,
         lane: Lane,
-        bytes: usize,
-        guessed_after: Option<usize>,
+        (bytes, guessed_after): (usize, Option<usize>),
+        request_bytes: usize,
     ) -> (memory::Turn, Result<Held, NoRoom>) {
+        let _waits = self.memory.note_waiting_request(request_bytes);
         let turn = self.memory.turn(lane).await;
         let bytes = guessed_after.map_or(bytes, |had| self.memory.affordable_bytes(had, bytes));
         let held = match lane {

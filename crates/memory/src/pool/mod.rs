@@ -32,6 +32,9 @@ const KEPT_FREE_ONE_IN: usize = 4;
 /// Work is repeated with less than it wants only if that exceeds its last attempt by this share.
 const NEXT_WORK_ONE_IN: usize = 16;
 
+/// A request that has arrived is on an account at least so many times.
+const WAITING_COPIES: usize = 2;
+
 /// A reservation that has waited for this long is starved.
 const PATIENCE: Duration = Duration::from_millis(if cfg!(test) { 200 } else { 1_000 });
 
@@ -238,11 +241,24 @@ impl Memory {
         }
     }
 
+    /// Notes that a request of so many bytes waits for a thread, for work or for the room of its replies, until the
+    /// result is dropped. It keeps its own memory meanwhile, so nobody should wait long for that.
+    pub fn note_waiting_request(&self, bytes: usize) -> impl Sized + Send {
+        Counted::as_many(&self.waiting_requests_bytes, bytes.saturating_mul(WAITING_COPIES))
+    }
+
     /// What to reserve for work that `had` too little, and guesses that it needs so much. It takes what is free
     /// instead of waiting for all of that: those who hold the rest may be waiting for this work.
     pub fn affordable_bytes(&self, had: usize, guess: usize) -> usize {
         let free = self.spare_bytes();
-        guess.min((free - free / KEPT_FREE_ONE_IN).max(had + had / 2).max(SMALL_BYTES_MAX))
+        let after_work = self.plan().spare_bytes + self.held_bytes(Account::Work);
+        let after_work = after_work.saturating_sub(self.unallocated_bytes());
+        // A last small step may be enough, where a whole one would have to wait for requests.
+        let next = match after_work - after_work / NEXT_WORK_ONE_IN {
+            most if most > had + had / NEXT_WORK_ONE_IN => most.min(had + had / 2),
+            _ => had + had / 2,
+        };
+        guess.min((free - free / KEPT_FREE_ONE_IN).max(next).max(SMALL_BYTES_MAX))
     }
 
     /// The most that a reservation could get when all others have ended.

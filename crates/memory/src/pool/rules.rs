@@ -168,7 +168,7 @@ impl Held {
     }
 
     /// What the process has left beside the reservations.
-    fn free_bytes(&self, plan: &Plan) -> usize {
+    pub(super) fn free_bytes(&self, plan: &Plan) -> usize {
         plan.spare_bytes.saturating_sub(match self.account {
             Account::Work => self.memory.unallocated_bytes(),
             _ => self.memory.reserved_bytes().saturating_sub(self.resident()),

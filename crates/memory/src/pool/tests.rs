@@ -381,6 +381,28 @@ async fn work_does_not_wait_long_for_what_another_waiter_has() {
 }
 
 #[tokio::test]
+async fn work_does_not_wait_long_for_the_memory_of_its_own_request() {
+    let memory = memory();
+    let mut request = memory.reserve(Account::Requests, 90 * MB).await.unwrap();
+    request.set_resident(60 * MB);
+    let work = || timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Work, 940 * MB));
+    assert!(work().await.is_err(), "another request may end");
+    let _waits = memory.note_waiting_request(30 * MB);
+    assert!(work().await.unwrap().is_err());
+}
+
+#[tokio::test]
+async fn replies_do_not_wait_long_for_requests_that_wait_for_theirs() {
+    let memory = memory();
+    let _requests = memory.reserve(Account::Requests, 510 * MB).await.unwrap();
+    let room = |mb| timeout(SILENCE_MAX * 3 / 4, memory.reserve(Account::Replies, mb * MB));
+    assert!(room(300).await.is_err(), "the requests may end, or grow");
+    let _wait = memory.note_waiting_request(170 * MB);
+    assert!(room(300).await.unwrap().is_ok());
+    assert!(room(600).await.unwrap().is_err());
+}
+
+#[tokio::test]
 async fn a_search_gives_way_to_requests_but_waits_for_other_work() {
     let memory = memory();
     let search = || timeout(SILENCE_MAX / 2, memory.reserve_or_give_way(300 * MB));
@@ -442,7 +464,7 @@ fn a_guess_shrinks_to_what_is_free_but_exceeds_the_last_one() {
     let affordable = |had: usize| memory.affordable_bytes(had * MB, 4 * had * MB) / MB;
     assert_eq!(affordable(64), 256);
     let _queued = at_once(&memory, 760);
-    assert_eq!([16, 64, 150].map(affordable), [64, 150, 225]);
+    assert_eq!([16, 64, 150, 180].map(affordable), [64, 150, 187, 270]);
 }
 
 #[tokio::test]

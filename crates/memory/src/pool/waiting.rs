@@ -14,7 +14,7 @@ use super::rules::{Class, SMALL_BYTES_MAX, Waited};
 use super::{Counted, Held, NoRoom, PATIENCE, Pool};
 use crate::{Account, Plan};
 
-/// How long work waits for memory whose holders may be waiting for that work.
+/// How long a reservation waits for memory whose holders may be waiting for it.
 const STUCK_MAX: Duration = PATIENCE.saturating_mul(3);
 pub(super) const SHRINKING_MAX: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 15 });
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 60 });
@@ -165,16 +165,31 @@ impl Held {
         NoRoom
     }
 
-    /// For how long the accounts may stand still. Room that is reserved for replies is of no use to work: its holders
-    /// may be queued behind that. Neither is what other waiters have, who in turn wait for that room.
+    /// For how long the accounts may stand still. That is short if those who have the memory are waiting themselves.
     fn silence_max(&self, bytes: usize, plan: &Plan) -> Duration {
-        let for_replies = self.memory.room_bytes();
-        let of_waiters = self.memory.waiting_bytes.load(Ordering::SeqCst);
-        // They are neither released nor free.
-        let wanted = bytes + 2 * (for_replies + of_waiters);
-        match wanted.saturating_sub(self.memory.obtainable(plan, self.bytes)) {
-            missing if missing == 0 || self.account != Account::Work => SILENCE_MAX,
-            missing if missing <= self.memory.transient(plan) => SHRINKING_MAX,
+        let memory = &self.memory;
+        let of_requests = memory.waiting_requests_bytes.load(Ordering::SeqCst);
+        let of_waiters = memory.waiting_bytes.load(Ordering::SeqCst);
+        let missing = match self.account {
+            // Room for replies is of no use to work: its holders may be queued behind that. Neither is what waiters
+            // have. Both are neither released nor free.
+            Account::Work => (bytes + 2 * (memory.room_bytes() + of_waiters + of_requests))
+                .saturating_sub(memory.obtainable(plan, self.bytes)),
+            // Nothing runs, and the overdraft that it needs may be its own request's.
+            Account::Replies
+                if of_requests > SMALL_BYTES_MAX
+                    && memory.all_held_bytes() <= of_waiters + 2 * of_requests =>
+            {
+                match (bytes - self.bytes).saturating_sub(self.free_bytes(plan)) {
+                    0 => return STUCK_MAX,
+                    missing => missing,
+                }
+            }
+            _ => 0,
+        };
+        match missing {
+            0 => SILENCE_MAX,
+            missing if missing <= memory.transient(plan) => SHRINKING_MAX,
             _ => STUCK_MAX,
         }
     }

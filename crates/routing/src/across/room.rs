@@ -125,6 +125,7 @@ impl Router {
         }
         member.is_alone = true;
         let bytes = member.room.values().fold(0_usize, |sum, bytes| sum.saturating_add(*bytes));
-        reserve(memory, sink, bytes.saturating_mul(COPIES)).await
+        let request_bytes = member.segment.as_ref().map_or(0, |it| it.request.bytes());
+        reserve(memory, sink, bytes.saturating_mul(COPIES), request_bytes).await
     }
 }

@@ -94,7 +94,7 @@ impl Room {
             _ => PIPELINE_ROOM_MAX,
         };
         let bytes = with_growth(wanted).max(least).min(memory.obtainable_bytes().max(wanted));
-        self.held = Some(reserve(memory, sink, bytes).await?);
+        self.held = Some(reserve(memory, sink, bytes, request.bytes()).await?);
         request.room = bytes;
         Ok(())
     }
@@ -131,12 +131,14 @@ pub(crate) fn with_growth(bytes: usize) -> usize {
     bytes.saturating_add(bytes / 8)
 }
 
-/// Waits for room for replies, for as long as their client stays.
+/// Waits for room for the replies to a request of `request_bytes`, for as long as their client stays.
 pub(crate) async fn reserve(
     memory: &Arc<Memory>,
     sink: &impl ReplySink,
     bytes: usize,
+    request_bytes: usize,
 ) -> Result<Held, Denial> {
+    let _waits = memory.note_waiting_request(request_bytes);
     let hung_up = async {
         while !sink.has_hung_up().await {
             sleep(Hangups::CHECK_INTERVAL).await;

@@ -91,13 +91,24 @@ impl SharedRoom {
             return Ok(());
         }
         self.command_bytes = all_bytes;
+        if all_bytes > self.memory.obtainable_bytes().max(self.memory.plan().beside_data_bytes) {
+            // It would learn that only when it has become the first in its queue.
+            return Err(NoRoom);
+        }
+        let _waits = self.memory.note_waiting_request(bytes);
         let (held, _) = self.reserved.get_mut();
         held.grow(held.bytes() + all_bytes).await
     }
 
-    /// Whether the command alone needs more than the process has beside its data.
+    /// What is reserved for the command itself. Its connection holds less than that for it.
+    pub(super) fn command_bytes(&self) -> usize {
+        self.command_bytes
+    }
+
+    /// Whether the command alone takes most of what the process has beside its data. It is then in the way of its own
+    /// parts, and another attempt would be no different.
     pub(super) fn is_hopeless(&self) -> bool {
-        self.command_bytes > SMALL_BYTES_MAX.max(self.memory.plan().beside_data_bytes)
+        self.command_bytes > SMALL_BYTES_MAX.max(self.memory.plan().beside_data_bytes / 2)
     }
 
     /// Counts a part as on its way until [`SharedRoom::end_part`].
@@ -237,6 +248,14 @@ mod tests {
         let mut room = SharedRoom::new(&memory, 3);
         assert!(room.for_command(&args, 0).await.is_ok() && room.for_part(5 * MB).await.is_ok());
         assert!(memory.held_bytes(Account::Replies) > (80 + 30) * MB && !room.is_hopeless());
+    }
+
+    #[tokio::test]
+    async fn a_command_that_can_never_fit_is_refused_without_a_wait() {
+        let memory = Arc::new(Memory::default());
+        memory.set_limit(380 * MB);
+        let refused = SharedRoom::new(&memory, 3).for_command(&["x"], 370 * MB).now_or_never();
+        assert_eq!(refused, Some(Err(NoRoom)));
     }
 
     #[tokio::test]

@@ -174,15 +174,19 @@ impl Searching {
             let began = Instant::now();
             self.client.gives_way = true;
             let answer = self.read(args).await;
-            match &answer {
-                Err(Error::TooLarge) if !self.client.room.is_hopeless() => {}
-                Err(Error::Refused(text)) if text == NoRoom::TEXT => {}
-                _ => return answer,
+            let lacks_memory = match &answer {
+                Err(Error::Refused(text)) => text == NoRoom::TEXT,
+                other => matches!(other, Err(Error::TooLarge)),
+            };
+            if !lacks_memory || self.client.room.is_hopeless() {
+                return answer;
             }
-            let router = self.client.router.clone();
+            let (router, own_bytes) =
+                (self.client.router.clone(), self.client.room.command_bytes());
             (self.client, self.bytes) = (ShardClient::new(&router, self.searcher.db, None), 0);
             // A refusal that has taken long is due to other clients too, who may be at another machine.
-            let is_crowded = router.shard.memory().all_held_bytes() >= CROWDED_BYTES_MIN
+            let is_crowded = router.shard.memory().all_held_bytes()
+                >= own_bytes + CROWDED_BYTES_MIN
                 || began.elapsed() >= GIVE_WAY_AFTER;
             let (since, delays) = waiting.get_or_insert_with(|| {
                 (Instant::now(), Box::new(Backoff::new(CROWDED_DELAY_MIN, CROWDED_DELAY_MAX)))
