@@ -79,7 +79,7 @@ impl Dispatch {
         let ((last, earlier), index) = (multi.queued.split_last()?, args.get(1)?);
         let is_query = |args: Args<'_>| {
             // Only queries are long.
-            Request::weigh(args) > QUICK_BYTES_MAX
+            !is_short(args)
                 || Request::parse(args)
                     .is_ok_and(|it| it.index().is_some() && !it.accepts_unfinished())
         };
@@ -130,8 +130,7 @@ impl Dispatch {
     fn search_here(&mut self, command: &'static Command, args: Args<'_>) -> Option<Reply<'static>> {
         let (spec, shard) = (&command.spec, &self.node.shard);
         let is_query = !spec.flags.has(Flags::WRITE) && !spec.flags.has(Flags::NO_MULTI);
-        let is_short = Request::weigh(args) <= QUICK_BYTES_MAX;
-        (is_query && is_short && shard.may_search() && self.may_read_here(shard.id()))
+        (is_query && is_short(args) && shard.may_search() && self.may_read_here(shard.id()))
             .then_some(())?;
         shard.search_now(&QuickSearch {
             db: self.session.db,
@@ -141,6 +140,12 @@ impl Dispatch {
             may_read: &|prefix| self.session.user.covers(spec, prefix, false),
         })
     }
+}
+
+/// Whether a command may be read on this thread. Weighing looks at each byte, so the length is checked first.
+fn is_short(args: Args<'_>) -> bool {
+    args.iter().map(|arg| arg.len()).sum::<usize>() <= QUICK_BYTES_MAX
+        && Request::weigh(args) <= QUICK_BYTES_MAX
 }
 
 /// The cheapest search of an index.

@@ -90,7 +90,10 @@ pub(super) async fn run(
         let args_for = |shard, slots: &[u16]| {
             let cursor = from.for_shard(shard).within_shard().to_string().into_bytes();
             let head = [b"ringfort.scan".to_vec(), encode_slots_argument(slots), cursor];
-            head.into_iter().map(Cow::from).chain(options.iter().map(Cow::from)).collect()
+            head.into_iter()
+                .map(Cow::from)
+                .chain(options.iter().map(|it| Cow::from(&it[..])))
+                .collect()
         };
         let answers = client.execute_on_owners(from.slot..end, args_for).await;
         if let Some(error) = client.failure(answers.iter().map(|(_, answer)| answer), false) {
@@ -129,9 +132,10 @@ fn count_of(options: &[Vec<u8>]) -> (u64, bool) {
 }
 
 /// The options with another COUNT.
-fn with_count(options: &[Vec<u8>], count: u64) -> Vec<Vec<u8>> {
-    let others = options.chunks(2).filter(|pair| valid_count(pair).is_none()).flatten().cloned();
-    [b"COUNT".to_vec(), count.to_string().into_bytes()].into_iter().chain(others).collect()
+fn with_count(options: &[Vec<u8>], count: u64) -> Vec<Cow<'_, [u8]>> {
+    let others = options.chunks(2).filter(|pair| valid_count(pair).is_none()).flatten();
+    let first = [Cow::from(b"COUNT"), count.to_string().into_bytes().into()];
+    first.into_iter().chain(others.map(Cow::from)).collect()
 }
 
 fn valid_count(pair: &[Vec<u8>]) -> Option<u64> {
@@ -240,7 +244,7 @@ mod tests {
         ] {
             assert_eq!(
                 (count_of(&options(given)), with_count(&options(given), 4)),
-                (count, options(sent))
+                (count, options(sent).into_iter().map(Cow::from).collect())
             );
         }
     }
