@@ -2,7 +2,9 @@
 //!
 //! Everything but a star consumes exactly one byte, so after a mismatch it is enough to let the
 //! *last* star consume one byte more. That needs no recursion, and at most pattern times text
-//! steps; a matcher that retries every star takes exponential time for `a*a*a*a*b`.
+//! steps; a matcher that retries every star takes exponential time for `a*a*a*a*b`. The usual patterns
+//! take far fewer: what follows the last star is compared only with the end of the text, and a
+//! plain byte after another star is searched for.
 //!
 //! Two quirks of Redis are kept, since clients can see them: an unclosed class extends to the end
 //! of the pattern, and only the empty pattern matches the empty text (callers handle a single `*`
@@ -14,6 +16,9 @@ use crate::budget::{Budget, BudgetExceeded};
 
 /// Steps for each byte of the text that count as linear work: those of any pattern of this length. Chosen by eye.
 const STEPS_FREE_PER_BYTE: usize = 32;
+
+/// A search for one byte passes so many in the time of a step. It is not worth beginning for fewer.
+const SEARCHED_BYTES_PER_STEP: usize = 16;
 
 /// Whether `pattern` matches the whole of `text`.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
@@ -38,8 +43,9 @@ pub(crate) fn matches_within(
     })
 }
 
-/// Calls `count` with the number of the pattern's bytes that it has read, again and again, and stops if that fails.
-fn matches_counted<E>(
+/// The same for a caller with a limit of its own. Calls `count` again and again with its steps, each about a byte of
+/// the pattern that it has read, and stops if that fails.
+pub fn matches_counted<E>(
     pattern: &[u8],
     text: &[u8],
     mut count: impl FnMut(usize) -> Result<(), E>,
@@ -57,7 +63,15 @@ fn matches_counted<E>(
             if p == pattern.len() {
                 return Ok(true);
             }
-            retry = Some((p, t));
+            let (elements, end) = until_star(pattern, p, text.len() - t);
+            count(end - p)?;
+            if elements > text.len() - t {
+                return Ok(false);
+            } else if end == pattern.len() {
+                (t, retry) = (text.len() - elements, None);
+            } else {
+                retry = Some((p, t));
+            }
             continue;
         }
         let (is_match, next) = step(pattern, p, text[t]);
@@ -68,13 +82,27 @@ fn matches_counted<E>(
             continue;
         }
         let Some((after_star, taken)) = retry else { return Ok(false) };
-        retry = Some((after_star, taken + 1));
-        p = after_star;
-        t = taken + 1;
+        (p, t) = (after_star, taken + 1);
+        let (first, rest) = (pattern[p], &text[t..]);
+        if rest.len() > SEARCHED_BYTES_PER_STEP && first != rest[0] && !b"?[\\".contains(&first) {
+            let passed = memchr::memchr(first, rest).unwrap_or(rest.len());
+            count(1 + passed / SEARCHED_BYTES_PER_STEP)?;
+            t += passed;
+        }
+        retry = Some((p, t));
     }
     let stars = pattern[p..].iter().take_while(|&&byte| byte == b'*').count();
     count(stars)?;
     Ok(p + stars == pattern.len())
+}
+
+/// The number of elements from `p` to the next star or the end, and that position. It stops at one more than `max`.
+fn until_star(pattern: &[u8], mut p: usize, max: usize) -> (usize, usize) {
+    let mut elements = 0;
+    while elements <= max && pattern.get(p).is_some_and(|byte| *byte != b'*') {
+        (elements, p) = (elements + 1, step(pattern, p, 0).1);
+    }
+    (elements, p)
 }
 
 /// Whether the pattern is a single `*`, which matches every key, even the empty one.
@@ -187,12 +215,25 @@ mod tests {
         assert!(!matches(&[pattern, b"b".to_vec()].concat(), &text));
     }
 
+    #[test]
+    fn the_usual_patterns_take_few_steps_for_a_long_text() {
+        let text = vec![b'k'; 1 << 20];
+        for (pattern, steps_max) in [("*:word", 20), ("k*[ab]?", 20), ("*word*", text.len() / 10)] {
+            let mut steps = 0;
+            let count = |more| {
+                steps += more;
+                if steps <= steps_max { Ok(()) } else { Err(()) }
+            };
+            assert_eq!(matches_counted(pattern.as_bytes(), &text, count), Ok(false), "{pattern}");
+        }
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(4000))]
         #[test]
         fn agrees_with_the_recursive_model(
             pattern in r"[ab*?\[\]^\\-]{0,10}",
-            text in r"[ab\-\]]{1,8}",
+            text in r"[ab\-\]]{1,8}|([ab]{0,2}c{0,20}){1,2}[ab]{1,2}",
         ) {
             prop_assert_eq!(
                 matches(pattern.as_bytes(), text.as_bytes()),

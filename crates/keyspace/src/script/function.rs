@@ -354,14 +354,19 @@ fn list<'v>(view: &'v View<'_>, args: Args<'_>) -> Reply<'v> {
         };
     }
     let catalog = view.catalog();
-    let wanted = |name: &str| {
-        let name = name.to_ascii_lowercase();
-        pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, name.as_bytes()))
-    };
-    let listed = catalog.libraries().iter().filter(|(name, _)| wanted(name));
-    if with_code && !view.may_copy(listed.clone().map(|(_, library)| library.code.len()).sum()) {
+    let mut listed = Vec::new();
+    for (name, library) in catalog.libraries().iter() {
+        let lower = name.to_ascii_lowercase();
+        let matches = |pattern| glob::matches_within(pattern, lower.as_bytes(), view.budget());
+        match pattern.as_deref().map_or(Ok(true), matches) {
+            Ok(is_wanted) => listed.extend(is_wanted.then_some((name, library))),
+            Err(exceeded) => return exceeded.into(),
+        }
+    }
+    if with_code && !view.may_copy(listed.iter().map(|(_, library)| library.code.len()).sum()) {
         return Reply::Null;
     }
+    let listed = listed.into_iter();
     Reply::Array(listed.map(|(name, library)| describe(name, library, with_code)).collect())
 }
 

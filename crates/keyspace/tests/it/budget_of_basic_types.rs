@@ -55,11 +55,11 @@ const LONG_WORK: &[&str] = &[
 /// an expensive entry.
 const LONG_WORK_AT_THE_END: &[&str] = &[
     "SET k x:1000 ; LCS k k",
-    "SET x:10000 v ; KEYS *+x:5000+y",
-    "SET x:10000 v ; SCAN 0 MATCH *+x:5000+y",
-    "HSET k x:10000 v ; HSCAN k 0 MATCH *[+x:5000+]y",
-    "SADD k x:10000 ; SSCAN k 0 MATCH *+x:5000+y",
-    "ZADD k 1 x:10000 ; ZSCAN k 0 MATCH *+x:5000+y",
+    "SET x:10000 v ; KEYS *+x:5000+y*",
+    "SET x:10000 v ; SCAN 0 MATCH *+x:5000+y*",
+    "HSET k x:10000 v ; HSCAN k 0 MATCH *[+x:5000+]y*",
+    "SADD k x:10000 ; SSCAN k 0 MATCH *+x:5000+y*",
+    "ZADD k 1 x:10000 ; ZSCAN k 0 MATCH *+x:5000+y*",
     "RPUSH k #100 ; SORT k BY x:10000+* STORE d",
     "SET v x:10000 ; RPUSH k \"\"*100 ; SORT k BY v* ALPHA STORE d",
     "HSET v #1024 ; RPUSH k \"\"*100 ; SORT k BY v*->f STORE d",
@@ -100,6 +100,7 @@ const ORDINARY: &[&str] = &[
     "ZADD k #20000 ; ZUNIONSTORE d 2 k k",
     "RPUSH k #20000 ; SORT k BY w* GET v* STORE d",
     "SET x:100000 v ; KEYS *y+x:100+*",
+    "SET x:10000 v ; KEYS *+x:5000+y",
 ];
 
 #[test]
