@@ -201,7 +201,7 @@ fn list(_: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
         let fits = |row: &Row| {
             keyspace::glob::matches(&wanted, registry::full_name(row.spec()).as_bytes())
         };
-        names(every.filter(fits))
+        super::patterns::matching(&[&wanted], || names(every.filter(fits))).unwrap_or_else(|it| it)
     } else {
         errors::SYNTAX
     }

@@ -18,6 +18,7 @@ use settings::{CheckedValues, Id, SetError, Settings, limits as names};
 use shard::{Seen, Segment, TaskReplySink};
 use tokio::sync::oneshot;
 
+use super::patterns::matching;
 use super::server::BASE;
 use super::{EVERY_NODE, Everywhere, Scope, ServerCommand, ServerRun, errors, everywhere};
 use crate::config::NO_CERTIFICATES;
@@ -124,20 +125,25 @@ fn get(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
     /// Without a leader, the replica's own values are shown after that.
     const CATCH_UP_MAX: Duration = Duration::from_millis(300);
     let node = scope.node.clone();
+    let names_limit = |pattern: &&[u8]| {
+        let lower = pattern.to_ascii_lowercase();
+        LIMITS
+            .iter()
+            .flat_map(names::names)
+            .any(|it| keyspace::glob::matches(&lower, it.as_bytes()))
+    };
+    let wants_limit = match matching(&args[2..], || args[2..].iter().any(names_limit)) {
+        Ok(wants_limit) => wants_limit,
+        Err(refusal) => return std::future::ready(refusal).boxed(),
+    };
     let patterns: Vec<Vec<u8>> = args[2..].iter().map(|it| it.to_vec()).collect();
     async move {
-        let names_limit = |pattern: &Vec<u8>| {
-            let lower = pattern.to_ascii_lowercase();
-            LIMITS
-                .iter()
-                .flat_map(names::names)
-                .any(|it| keyspace::glob::matches(&lower, it.as_bytes()))
-        };
         let follows = !node.router.is_gateway() && !node.shard.group().leads();
-        if follows && node.pubsub.is_shared() && patterns.iter().any(names_limit) {
+        if follows && node.pubsub.is_shared() && wants_limit {
             let _ = tokio::time::timeout(CATCH_UP_MAX, catch_up_with_leader(&node)).await;
         }
-        current_settings(&node, &patterns.iter().map(Vec::as_slice).collect::<Vec<_>>())
+        let patterns: Vec<&[u8]> = patterns.iter().map(Vec::as_slice).collect();
+        matching(&patterns, || current_settings(&node, &patterns)).unwrap_or_else(|it| it)
     }
     .boxed()
 }

@@ -40,6 +40,7 @@ mod lolwut;
 mod lookup_errors;
 mod memory;
 mod module;
+mod patterns;
 mod psync;
 mod pubsub;
 mod refused;

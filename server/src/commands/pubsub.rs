@@ -188,7 +188,7 @@ const QUERIES: &[ServerCommand] = &[
             arity: 2,
             ..QUERY
         },
-        run: ServerRun::Node(|node, _| integer(node.pubsub.names(Kind::Pattern, None).len())),
+        run: ServerRun::Node(|node, _| integer(node.pubsub.names(Kind::Pattern).len())),
     },
     ServerCommand {
         spec: Spec {
@@ -327,12 +327,14 @@ pub fn need_of_post(node: &Node, spec: &Spec) -> Option<Need> {
 }
 
 fn channels(node: &Node, kind: Kind, args: Args<'_>) -> Reply<'static> {
-    match args[2..] {
-        [] | [_] => {
-            let names = node.pubsub.names(kind, args.get(2).copied());
-            Reply::Array(names.into_iter().map(|name| Reply::Bulk(name.into())).collect())
-        }
-        _ => errors::wrong_form("PUBSUB", args),
+    let names = match args[2..] {
+        [] => Some(node.pubsub.names(kind)),
+        [pattern] => node.pubsub.matching_names(kind, pattern),
+        _ => return errors::wrong_form("PUBSUB", args),
+    };
+    match names {
+        Some(names) => Reply::Array(names.into_iter().map(|it| Reply::Bulk(it.into())).collect()),
+        None => Reply::error("ERR the pattern takes too long to match: use a simpler one"),
     }
 }
 

@@ -8,7 +8,8 @@ use proto::post::Kind;
 use raft::NodeId;
 
 use super::letter::Publication;
-use super::names::Names;
+use super::matching::Effort;
+use super::names::{Match, Names};
 use crate::clients::{Client, Message};
 
 /// A node, and its shard.
@@ -47,16 +48,25 @@ impl Listeners {
     }
 
     /// Puts a message into the mailboxes of those who are `chosen`, and calls `got` for each of their subscriptions.
+    /// Closes those of whom it cannot tell in time whether they have to get it.
     pub(super) fn deliver(
         &self,
         &Publication { kind, channel, message, except_shard, .. }: &Publication<'_>,
+        effort: &Effort,
         chosen: impl Fn(&Listener) -> bool,
         mut got: impl FnMut(Home),
     ) {
         let tail = std::cell::OnceCell::new();
-        for (pattern, listeners) in self.reached_by(kind, channel) {
-            let message = match (kind, pattern) {
-                (_, Some(pattern)) => Message::to_pattern(pattern, (channel, message), &tail),
+        for (how, listeners) in self.reached_by(kind, channel, effort) {
+            let message = match (kind, how) {
+                (_, Match::Unknown) => {
+                    let why = "it takes too long to match their pattern with a channel";
+                    close(listeners.values().filter(|it| chosen(it)), why);
+                    continue;
+                }
+                (_, Match::Pattern(pattern)) => {
+                    Message::to_pattern(pattern, (channel, message), &tail)
+                }
                 (Kind::Monitor, _) => Message::line(String::from_utf8_lossy(message)),
                 (Kind::Redirect, _) => Message::of_encoded_keys(message),
                 _ => Message::to_channel(kind == Kind::Shard, channel, message),
@@ -76,16 +86,19 @@ impl Listeners {
         if shard::Flaw::GapsIgnored.is_planted() {
             return;
         }
-        let mut closed = 0_usize;
-        for Listener { client, .. } in self.iter().flat_map(|(_, _, listeners)| listeners.values())
-        {
-            if !client.is_closed() {
-                client.close_after_replies();
-                closed += 1;
-            }
+        close(self.iter().flat_map(|(_, _, listeners)| listeners.values()), why);
+    }
+}
+
+fn close<'l>(listeners: impl Iterator<Item = &'l Listener>, why: &str) {
+    let mut closed = 0_usize;
+    for Listener { client, .. } in listeners {
+        if !client.is_closed() {
+            client.close_after_replies();
+            closed += 1;
         }
-        if closed > 0 {
-            tracing::warn!("closed {closed} subscribers, who may have missed messages: {why}");
-        }
+    }
+    if closed > 0 {
+        tracing::warn!("closed {closed} subscribers, who may have missed messages: {why}");
     }
 }

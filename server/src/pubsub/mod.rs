@@ -8,6 +8,7 @@
 //! | `subscriptions`, `listeners` | those of one client, and those of the process |
 //! | `notifications`, `outbox` | the messages that come from a shard's log |
 //! | `post` | the way to other processes |
+//! | `matching` | how long channels may be compared with patterns |
 //! | `turn` | when a long delivery lets other tasks run |
 //! | `monitors` | MONITOR, whose lines take the same way |
 //!
@@ -16,6 +17,7 @@
 
 mod letter;
 mod listeners;
+mod matching;
 mod monitors;
 mod names;
 mod notifications;
@@ -28,7 +30,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::topology::Side;
-use keyspace::glob;
 pub use proto::post::Kind;
 use raft::NodeId;
 use settings::Settings;
@@ -92,7 +93,9 @@ impl PubSub {
     /// Sends a message to this node's subscribers, and counts them.
     pub fn deliver_here(&self, publication: &Publication<'_>) -> u64 {
         let (mut receivers, is_here) = (0, |it: &Listener| it.home == self.home);
-        self.post.listeners.read().deliver(publication, is_here, |_| receivers += 1);
+        self.post.matching.run(|effort| {
+            self.post.listeners.read().deliver(publication, effort, is_here, |_| receivers += 1);
+        });
         receivers
     }
 
@@ -100,7 +103,9 @@ impl PubSub {
     pub fn publish_to_side(&self, side: Side, channel: &[u8], message: &[u8]) {
         let is_there = |it: &Listener| it.home == self.home && it.client.listener.side == side;
         let publication = Publication::new(Kind::Channel, channel, message);
-        self.post.listeners.read().deliver(&publication, is_there, |_| {});
+        self.post.matching.run(|effort| {
+            self.post.listeners.read().deliver(&publication, effort, is_there, |_| {});
+        });
     }
 
     /// Calls `found` for each of this node's clients with a subscription that matches.
@@ -121,14 +126,16 @@ impl PubSub {
 
     /// What PUBLISH would reply now.
     pub fn receivers(&self, kind: Kind, channel: &[u8]) -> u64 {
-        let here = |listeners: &listeners::Listeners| {
-            listeners.reached_by(kind, channel).map(|(_, all)| self.count(all)).sum()
-        };
-        let mut receivers: u64 = here(&self.post.listeners.read());
-        self.each_other(|names| {
-            receivers += names.reached_by(kind, channel).map(|(_, it)| it).sum::<u64>()
-        });
-        receivers
+        self.post.matching.run_in_turn(channel, |effort| {
+            let here = |listeners: &listeners::Listeners| {
+                listeners.reached_by(kind, channel, effort).map(|(_, all)| self.count(all)).sum()
+            };
+            let mut receivers: u64 = here(&self.post.listeners.read());
+            self.each_other(|names| {
+                receivers += names.reached_by(kind, channel, effort).map(|(_, it)| it).sum::<u64>()
+            });
+            receivers
+        })
     }
 
     /// Number of subscribers of a name.
@@ -139,14 +146,30 @@ impl PubSub {
         count
     }
 
-    /// Names with subscribers that match the pattern.
-    pub fn names(&self, kind: Kind, pattern: Option<&[u8]>) -> BTreeSet<Vec<u8>> {
-        let matches = |name: &&Vec<u8>| pattern.is_none_or(|pattern| glob::matches(pattern, name));
+    /// All names with subscribers.
+    pub fn names(&self, kind: Kind) -> BTreeSet<Vec<u8>> {
+        self.names_that(kind, |_| true)
+    }
+
+    /// Those that match a pattern; `None`: it takes too long to find them.
+    pub fn matching_names(&self, kind: Kind, pattern: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
+        self.post.matching.run_in_turn(pattern, |effort| {
+            let (mut matches, mut is_complete) = (effort.matcher(), true);
+            let found = self.names_that(kind, |name| {
+                let is_match = is_complete.then(|| matches(pattern, name)).flatten();
+                is_complete = is_match.is_some();
+                is_match == Some(true)
+            });
+            is_complete.then_some(found)
+        })
+    }
+
+    fn names_that(&self, kind: Kind, mut matches: impl FnMut(&[u8]) -> bool) -> BTreeSet<Vec<u8>> {
         let mut found = BTreeSet::new();
-        self.each_other(|names| found.extend(names.of(kind).keys().filter(matches).cloned()));
+        self.each_other(|it| found.extend(it.of(kind).keys().filter(|it| matches(it)).cloned()));
         let listeners = self.post.listeners.read();
         let here = listeners.of(kind).iter().filter(|(_, all)| self.count(all) > 0);
-        found.extend(here.map(|(name, _)| name).filter(matches).cloned());
+        found.extend(here.map(|(name, _)| name).filter(|it| matches(it)).cloned());
         found
     }
 
@@ -162,7 +185,7 @@ impl PubSub {
         let is_own = |all: &&BTreeMap<u64, Listener>| all.values().any(|it| it.home == self.home);
         match of_cluster {
             _ if at_most > EXACT_NAMES_MAX => at_most,
-            true => self.names(kind, None).len(),
+            true => self.names(kind).len(),
             false => self.post.listeners.read().of(kind).values().filter(is_own).count(),
         }
     }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
-use keyspace::glob;
 use proto::post::Kind;
+
+use super::matching::Effort;
 
 const KINDS: [Kind; 5] = [Kind::Channel, Kind::Pattern, Kind::Shard, Kind::Monitor, Kind::Redirect];
 
@@ -14,6 +15,15 @@ const TRIED_PATTERNS_MAX: usize = 64;
 const SEARCHED_BYTES_MAX: usize = 64;
 /// What ends the beginning of a pattern that matches only itself.
 const SPECIAL: &[u8] = b"*?[\\";
+
+/// How a message reaches a subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Match<'n> {
+    Channel,
+    Pattern(&'n [u8]),
+    /// It takes too long to find out whether its pattern matches.
+    Unknown,
+}
 
 /// See the module's documentation.
 pub(super) struct Names<T>([BTreeMap<Vec<u8>, T>; KINDS.len()]);
@@ -47,7 +57,8 @@ impl<T> Names<T> {
         &'n self,
         kind: Kind,
         channel: &[u8],
-    ) -> impl Iterator<Item = (Option<&'n [u8]>, &'n T)> {
+        effort: &Effort,
+    ) -> impl Iterator<Item = (Match<'n>, &'n T)> {
         let patterns = self.of(Kind::Pattern);
         let (all, found) = match kind {
             Kind::Channel if patterns.len() <= TRIED_PATTERNS_MAX => (Some(patterns), Vec::new()),
@@ -55,9 +66,12 @@ impl<T> Names<T> {
             _ => (None, Vec::new()),
         };
         let tried = all.into_iter().flatten().chain(found);
-        let matching = tried.filter(move |(pattern, _)| glob::matches(pattern, channel));
-        let own = self.of(kind).get(channel).map(|it| (None, it));
-        own.into_iter().chain(matching.map(|(pattern, it)| (Some(&pattern[..]), it)))
+        let mut matches = effort.matcher();
+        let matching = tried.filter_map(move |(pattern, it)| match matches(pattern, channel) {
+            Some(is_match) => is_match.then_some((Match::Pattern(pattern), it)),
+            None => Some((Match::Unknown, it)),
+        });
+        self.of(kind).get(channel).map(|it| (Match::Channel, it)).into_iter().chain(matching)
     }
 }
 
@@ -85,6 +99,8 @@ fn candidates<'n, T>(
 
 #[cfg(test)]
 mod tests {
+    use keyspace::glob;
+
     use super::*;
 
     #[test]
@@ -98,8 +114,9 @@ mod tests {
         let patterns = longer(longer(channels.clone()));
         names.of_mut(Kind::Pattern).extend(patterns.into_iter().map(|it| (it, ())));
         for channel in &channels {
+            let pattern = |(how, _)| if let Match::Pattern(it) = how { it } else { &b"none"[..] };
             let mut found: Vec<_> =
-                names.reached_by(Kind::Channel, channel).filter_map(|it| it.0).collect();
+                names.reached_by(Kind::Channel, channel, &Effort::default()).map(pattern).collect();
             found.sort_unstable();
             let all = names.of(Kind::Pattern).keys().filter(|it| glob::matches(it, channel));
             assert_eq!(found, all.collect::<Vec<_>>(), "{}", channel.escape_ascii());

@@ -9,6 +9,7 @@ mod machines;
 mod many_arguments;
 mod margin;
 mod multiplied;
+mod patterns;
 mod reserve;
 mod scripts;
 mod searches;

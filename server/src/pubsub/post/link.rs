@@ -18,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use super::gaps::Log;
 use super::roster::Peer;
 use crate::pubsub::letter::{Origin, Publication};
+use crate::pubsub::matching::Effort;
 use crate::pubsub::names::Names;
 
 /// What may wait of publishers that do not wait themselves: invalidations, and the lines of scripts for MONITOR.
@@ -113,11 +114,13 @@ impl Link {
     pub(super) fn send(
         &self,
         publication: &Publication<'_>,
+        effort: &Effort,
         is_awaited: bool,
         now: Duration,
     ) -> (u64, Option<u64>) {
         let state = &mut *self.state.lock();
-        let reached = state.subscribed.reached_by(publication.kind, publication.channel);
+        let reached = state.subscribed.reached_by(publication.kind, publication.channel, effort);
+        // Those that may match count too, so that the other process gets the message and decides.
         let receivers = reached.map(|(_, clients)| clients).sum();
         if state.reach == Reach::Needless {
             return (0, None);
@@ -420,6 +423,7 @@ mod tests {
     fn send(link: &Link, channel: &str, message: &str, now: Duration) -> (u64, Option<u64>) {
         link.send(
             &Publication::new(Kind::Channel, channel.as_bytes(), message.as_bytes()),
+            &Effort::default(),
             true,
             now,
         )
@@ -461,7 +465,10 @@ mod tests {
                 (Default::default(), Position { index, ..Position::default() });
             let origin = Some(Origin { source, position, is_repeated: false, age_ms: None });
             let plain = Publication::new(Kind::Channel, b"other", b"");
-            assert_eq!(link.send(&Publication { origin, ..plain }, true, NOW), (0, None));
+            assert_eq!(
+                link.send(&Publication { origin, ..plain }, &Effort::default(), true, NOW),
+                (0, None)
+            );
         }
         assert_eq!(told_after(Receipt { version: 2, boot: 0, ..greeting(0) }), [8]);
         assert!(told_after(Receipt { version: 3, boot: 0, ..greeting(0) }).is_empty());

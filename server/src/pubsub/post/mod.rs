@@ -44,6 +44,7 @@ pub use self::roster::Peer;
 use self::upkeep::Links;
 use super::letter::Publication;
 use super::listeners::{Answered, Listener, Listeners};
+use super::matching::{Effort, Matching};
 use super::outbox::Outbox;
 
 /// [`Post::silence_max`] until a node has started.
@@ -53,6 +54,7 @@ const FIRST_SILENCE_MAX: Duration = Duration::from_secs(1);
 pub struct Post {
     boot: u64,
     pub(super) listeners: RwLock<Listeners>,
+    pub(super) matching: Matching,
     senders: Mutex<Senders>,
     gaps: Mutex<Gaps>,
     links: RwLock<Links>,
@@ -152,6 +154,7 @@ impl Default for Post {
         Post {
             boot,
             listeners,
+            matching: Matching::default(),
             senders,
             gaps,
             links,
@@ -174,12 +177,26 @@ impl Post {
     pub(super) fn publish(
         self: &Arc<Post>,
         publication: &Publication<'_>,
+        ticket: Option<&mut Ticket>,
+        node: Option<NodeId>,
+    ) -> Receivers {
+        let send = |effort: &Effort| self.send(publication, effort, ticket, node);
+        match publication.kind {
+            Kind::Channel => self.matching.run_in_turn(publication.channel, send),
+            _ => send(&Effort::default()),
+        }
+    }
+
+    fn send(
+        self: &Arc<Post>,
+        publication: &Publication<'_>,
+        effort: &Effort,
         mut ticket: Option<&mut Ticket>,
         node: Option<NodeId>,
     ) -> Receivers {
         let (mut elsewhere, now) = (0, uptime());
         for link in &self.kept_links().all {
-            let (receivers, end) = link.send(publication, ticket.is_some(), now);
+            let (receivers, end) = link.send(publication, effort, ticket.is_some(), now);
             elsewhere += receivers;
             ticket
                 .as_deref_mut()
@@ -187,7 +204,7 @@ impl Post {
                 .into_iter()
                 .for_each(|(ticket, end)| ticket.add(link, end));
         }
-        let receivers = Receivers { elsewhere, ..self.deliver(publication, node) };
+        let receivers = Receivers { elsewhere, ..self.deliver(publication, effort, node) };
         if let Some(ticket) = ticket {
             ticket.deliveries += receivers.here;
         }
@@ -195,7 +212,12 @@ impl Post {
     }
 
     /// Gives a message to the subscribers of this process, unless they have had it.
-    fn deliver(&self, publication: &Publication<'_>, node: Option<NodeId>) -> Receivers {
+    fn deliver(
+        &self,
+        publication: &Publication<'_>,
+        effort: &Effort,
+        node: Option<NodeId>,
+    ) -> Receivers {
         let mut receivers = Receivers::default();
         // Held meanwhile, since two leaders may send the same log.
         let mut gaps = publication.origin.map(|origin| (origin, self.gaps.lock()));
@@ -215,7 +237,8 @@ impl Post {
         if let Some((origin, gaps)) = &mut gaps {
             let (has_missed, verdict) = (gaps.has_missed(&origin.source), gaps.judge(origin));
             let is_wanted = || {
-                let mut reached = listeners.reached_by(publication.kind, publication.channel);
+                let mut reached =
+                    listeners.reached_by(publication.kind, publication.channel, effort);
                 reached.any(|(_, all)| all.values().any(is_meant))
             };
             if has_missed || (verdict == Verdict::Unknown && is_wanted()) {
@@ -225,7 +248,7 @@ impl Post {
                 return receivers;
             }
         }
-        listeners.deliver(publication, is_meant, |home| {
+        listeners.deliver(publication, effort, is_meant, |home| {
             receivers.here += 1;
             receivers.at_node += u64::from(Some(home.node) == node);
         });

@@ -233,7 +233,11 @@ impl Receiving {
             let Some((letter, bytes)) = next else { return Some(!turn.is_over()) };
             match &letter.gap {
                 Some(gap) => self.post.take_gap(gap),
-                None => turn.count(self.post.deliver(&Publication::of_letter(&letter), None).here),
+                None => {
+                    let (post, publication) = (&self.post, &Publication::of_letter(&letter));
+                    let receivers = post.matching.run(|it| post.deliver(publication, it, None));
+                    turn.count(receivers.here);
+                }
             }
             self.offset += bytes as u64;
             progress.offset = self.offset;
