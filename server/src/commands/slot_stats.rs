@@ -22,7 +22,7 @@ pub(super) const SLOT_STATS: ServerCommand = ServerCommand {
         complexity: "O(N) where N is the number of slots, or O(N*log(N)) with ORDERBY",
         summary: "Returns the keys of each slot of this node's shard, and the cost of its commands.",
         arity: -4,
-        flags: Flags::STALE.and(Flags::LOADING),
+        flags: Flags::STALE.and(Flags::LOADING).and(Flags::REPORTS),
         args: ARGS,
         tips: &["nondeterministic_output", "request_policy:all_shards"],
         ..BASE

@@ -562,14 +562,15 @@ impl Connection {
         let is_due = match is_queuing {
             // What queued commands cost comes later.
             true => commands % FAST_COMMANDS == 0,
-            false => {
-                (is_slow || commands % FAST_COMMANDS == 0)
-                    && self.turn_since.get_or_insert_with(Instant::now).elapsed() > self.turn_max
-            }
+            false => (is_slow || commands % FAST_COMMANDS == 0) && self.is_turn_over(),
         };
         if is_due {
             self.await_turn().await;
         }
+    }
+
+    fn is_turn_over(&mut self) -> bool {
+        self.turn_since.get_or_insert_with(Instant::now).elapsed() > self.turn_max
     }
 
     /// Lets the small commands of other clients pass.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keyspace::command::Flags;
 use memory::{FREE_ROOM_BYTES, Memory, NoRoom};
 use resp::Reply;
 use routing::multi_shard::KeptMoments;
@@ -94,7 +95,10 @@ impl Connection {
                         );
                     }
                     self.count_output();
-                    tokio::task::coop::consume_budget().await;
+                    match !command.spec.flags.has(Flags::FAST) && self.is_turn_over() {
+                        true => self.await_turn().await,
+                        false => tokio::task::coop::consume_budget().await,
+                    }
                 }
             }
         }
