@@ -98,10 +98,15 @@ impl Router {
                 waits.note_memory(asked_at);
                 return Ok(Some((turn, held)));
             }
-            wait.goes_on(self.shard.memory()).then_some(()).ok_or(Denial::NoRoom)?;
+            self.may_go_on(&mut wait).then_some(()).ok_or(Denial::NoRoom)?;
             (!sink.has_hung_up().await).then_some(()).ok_or(Denial::HungUp)?;
             sleep(MEMORY_POLL).await;
         }
+    }
+
+    /// [`MemoryWait::goes_on`] at this node.
+    pub(super) fn may_go_on(&self, wait: &mut MemoryWait) -> bool {
+        wait.goes_on(self.shard.memory(), self.shard.keyspace().is_memory_full())
     }
 
     /// Reserves what the shards have asked for on behalf of a member. Its earlier reservation has ended.

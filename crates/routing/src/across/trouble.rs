@@ -45,7 +45,7 @@ impl Router {
             sleep(MEMORY_POLL + Duration::from_millis(random_u64() % (spread_ms + 1))).await;
             waits.note_memory(paused_at);
             // The large requests that keep a leader busy usually hold memory at this process too.
-            let goes_on = waits.at_shards().goes_on(self.shard.memory());
+            let goes_on = self.may_go_on(waits.at_shards());
             return if goes_on { Ok(member) } else { Err(member.lacks_memory()) };
         }
         // A lock may have held up only another member of its batch.

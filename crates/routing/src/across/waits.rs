@@ -9,6 +9,9 @@ use tokio::time::Instant;
 /// A transaction gives up when no other client has released memory for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
+/// The same on a full machine whose clients hold nothing that they could release.
+const FULL_SILENCE_MAX: Duration = Duration::from_secs(5);
+
 /// It also does after this long, since it may never fit.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(600);
 
@@ -37,14 +40,18 @@ impl MemoryWait {
     }
 
     /// Looks at what others hold, and returns whether the wait may go on. Their requests do not count: two
-    /// transactions that can never fit would take each other's attempts for progress.
-    pub(super) fn goes_on(&mut self, memory: &Memory) -> bool {
+    /// transactions that can never fit would take each other's attempts for progress. `is_full`: the data fill a
+    /// machine of this node's shard.
+    pub(super) fn goes_on(&mut self, memory: &Memory, is_full: bool) -> bool {
         let bytes = memory.held_bytes(Account::Replies) + memory.held_bytes(Account::Work);
         if bytes + SMALL_BYTES_MAX < self.most_bytes {
             (self.released_at, self.most_bytes) = (Instant::now(), 0);
         }
         self.most_bytes = self.most_bytes.max(bytes);
-        self.released_at.elapsed() < SILENCE_MAX && self.since.elapsed() < MEMORY_WAIT_MAX
+        let charged_bytes = memory.all_held_bytes().saturating_sub(memory.reserved_bytes());
+        let is_idle = charged_bytes + memory.held_bytes(Account::Work) <= SMALL_BYTES_MAX;
+        let silence_max = if is_full && is_idle { FULL_SILENCE_MAX } else { SILENCE_MAX };
+        self.released_at.elapsed() < silence_max && self.since.elapsed() < MEMORY_WAIT_MAX
     }
 }
 
@@ -87,13 +94,22 @@ mod tests {
         let (memory, now) = (Arc::<Memory>::default(), Instant::now());
         let mut wait = MemoryWait { released_at: now - SILENCE_MAX, ..MemoryWait::begin() };
         let [small, large] = [1, 80].map(|mb| memory.charge(Account::Replies, mb << 20));
-        assert!(!wait.goes_on(&memory));
+        assert!(!wait.goes_on(&memory, false));
         drop(small);
-        assert!(!wait.goes_on(&memory));
+        assert!(!wait.goes_on(&memory, false));
         drop(large);
-        assert!(wait.goes_on(&memory));
+        assert!(wait.goes_on(&memory, false));
         wait.since = now - MEMORY_WAIT_MAX;
-        assert!(!wait.goes_on(&memory));
+        assert!(!wait.goes_on(&memory, false));
+    }
+
+    #[test]
+    fn a_wait_on_a_full_machine_ends_early_unless_others_hold_memory() {
+        let (memory, released_at) = (Arc::<Memory>::default(), Instant::now() - FULL_SILENCE_MAX);
+        let mut wait = MemoryWait { released_at, ..MemoryWait::begin() };
+        assert!(wait.goes_on(&memory, false) && !wait.goes_on(&memory, true));
+        let _unread = memory.charge(Account::Replies, 20 << 20);
+        assert!(wait.goes_on(&memory, true));
     }
 
     #[test]
