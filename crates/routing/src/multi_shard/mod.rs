@@ -10,6 +10,7 @@
 //! 0015.
 
 mod counts;
+mod repetition;
 mod room;
 mod scan;
 mod scripts;
@@ -30,6 +31,7 @@ use memory::NoRoom;
 use resp::{Protocol, Reply, Value};
 use tokio::time::Instant;
 
+use self::repetition::Attempts;
 pub use self::room::Gathered;
 use self::room::SharedRoom;
 pub use self::search::{KeptMoments, MayRead, Searcher, search};
@@ -73,23 +75,32 @@ pub fn run(
     let mut client = ShardClient::new(router, db, script_user);
     let args = owned_args(args);
     async move {
-        if client.room.for_command(&args, 0).await.is_err() {
-            return client.into_gathered(Reply::error(NoRoom::TEXT));
-        }
-        let reply = match command.spec.coverage {
-            Coverage::Database(DatabaseCommand::Keys) => keys(&client, &args[1]).await,
-            Coverage::Database(DatabaseCommand::RandomKey) => counts::random_key(&client).await,
-            Coverage::Database(DatabaseCommand::Size) => counts::size(&client).await,
-            Coverage::Database(DatabaseCommand::Scan) => {
-                scan::run(&client, 0..SLOTS, &args[1..]).await
+        let mut attempts = Attempts::begin();
+        loop {
+            let reply = attempt(&mut client, command, &args).await;
+            let may_repeat = matches!(command.spec.coverage, Coverage::Database(_))
+                && matches!(&reply, Reply::Error(text) if text == NoRoom::TEXT);
+            if !may_repeat || !attempts.next(&mut client).await {
+                return client.into_gathered(reply);
             }
-            _ if command.spec.flags.has(Flags::KILLS_SCRIPT) => scripts::kill(&client, &args).await,
-            Coverage::Scripts => scripts::run(&client, &args).await,
-            _ => unreachable!("{} needs a transaction", command.spec.name),
-        };
-        client.into_gathered(reply)
+        }
     }
     .boxed()
+}
+
+async fn attempt(client: &mut ShardClient, command: &Command, args: &[Vec<u8>]) -> Reply<'static> {
+    if client.room.for_command(args, 0).await.is_err() {
+        return Reply::error(NoRoom::TEXT);
+    }
+    match command.spec.coverage {
+        Coverage::Database(DatabaseCommand::Keys) => keys(client, &args[1]).await,
+        Coverage::Database(DatabaseCommand::RandomKey) => counts::random_key(client).await,
+        Coverage::Database(DatabaseCommand::Size) => counts::size(client).await,
+        Coverage::Database(DatabaseCommand::Scan) => scan::run(client, 0..SLOTS, &args[1..]).await,
+        _ if command.spec.flags.has(Flags::KILLS_SCRIPT) => scripts::kill(client, args).await,
+        Coverage::Scripts => scripts::run(client, args).await,
+        _ => unreachable!("{} needs a transaction", command.spec.name),
+    }
 }
 
 /// Copies a command for the task that runs it. Other clients do not wait for that if it is long.

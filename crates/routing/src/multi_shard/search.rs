@@ -9,19 +9,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Backoff;
 use base::random::random_u64;
 use futures::future::join_all;
 use keyspace::command::Flags;
 use keyspace::slot::SLOTS;
 use keyspace::{Args, Command, encode_ranges};
-use memory::{GIVE_WAY_AFTER, Lane, NoRoom, SMALL_BYTES_MAX};
+use memory::{Lane, NoRoom, SMALL_BYTES_MAX};
 use resp::{Protocol, Reply, Value};
 use search::{Budget, CursorRequest, Error, Joined, Moment, Part, Request, Round, Wait};
 use shard::{Flaw, RunAs, ScriptUser, Segment, copying};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
+use super::repetition::Attempts;
 use super::room::QUICK_BYTES_MAX;
 use super::{Gathered, PartRequest, ShardClient, encode_slots_argument, owned_args, reply};
 use crate::router::Router;
@@ -29,12 +29,6 @@ use crate::router::Router;
 /// Rounds that may be repeated because slots or definitions have changed, and the delay before each.
 const INTERRUPTIONS_MAX: usize = 100;
 const RETRY_DELAY: Duration = Duration::from_millis(2);
-
-/// A search that was refused memory is repeated for this long, after such pauses, while other clients hold that much.
-const CROWDED_MAX: Duration = Duration::from_secs(60);
-const CROWDED_DELAY_MIN: Duration = Duration::from_secs(1);
-const CROWDED_DELAY_MAX: Duration = Duration::from_secs(8);
-const CROWDED_BYTES_MIN: usize = 4 * SMALL_BYTES_MAX;
 
 /// The memory for the coordinator's steps of a query, at its first attempt on another thread.
 const STEPS_BYTES_MIN: usize = 1 << 20;
@@ -166,35 +160,23 @@ impl Searching {
         segment.response.into_replies().next().map_or(Reply::Null, reply)
     }
 
-    /// A search takes its memory in steps, so it may hold what others need, and need what they hold. If it is the one
-    /// that is refused, it releases everything and begins again behind them.
+    /// Reads, and begins again if other clients have had the memory.
     async fn read_in_turn(&mut self, args: Args<'_>) -> search::Result<Reply<'static>> {
-        let mut waiting = None;
+        let mut attempts = Attempts::begin();
         loop {
-            let began = Instant::now();
             self.client.gives_way = true;
             let answer = self.read(args).await;
             let lacks_memory = match &answer {
                 Err(Error::Refused(text)) => text == NoRoom::TEXT,
                 other => matches!(other, Err(Error::TooLarge)),
             };
-            if !lacks_memory || self.client.room.is_hopeless() {
+            if !lacks_memory {
                 return answer;
             }
-            let (router, own_bytes) =
-                (self.client.router.clone(), self.client.room.command_bytes());
-            (self.client, self.bytes) = (ShardClient::new(&router, self.searcher.db, None), 0);
-            // A refusal that has taken long is due to other clients too, who may be at another machine.
-            let is_crowded = router.shard.memory().all_held_bytes()
-                >= own_bytes + CROWDED_BYTES_MIN
-                || began.elapsed() >= GIVE_WAY_AFTER;
-            let (since, delays) = waiting.get_or_insert_with(|| {
-                (Instant::now(), Box::new(Backoff::new(CROWDED_DELAY_MIN, CROWDED_DELAY_MAX)))
-            });
-            if !is_crowded || since.elapsed() >= CROWDED_MAX {
+            self.bytes = 0;
+            if !attempts.next(&mut self.client).await {
                 return answer;
             }
-            sleep(delays.next_delay()).await;
         }
     }
 
