@@ -51,7 +51,7 @@ const fn holding(case: Case) -> Case {
 }
 
 /// All cases.
-pub const CASES: [Case; 50] = [
+pub const CASES: [Case; 52] = [
     sharing(case("slow-pipelines", "4 slow readers pipeline 1,000 GETs of 1 MB", slow_pipelines)),
     sharing(case("slow-readers", "40 slow readers GET 20 MB", |load| readers(load, true))),
     sharing(case("prompt-readers", "40 prompt readers GET 20 MB", |load| readers(load, false))),
@@ -160,6 +160,12 @@ pub const CASES: [Case; 50] = [
     exclusive(case("large-fields", "a key has 7 million different tags, or words", large_fields)),
     case("long-arguments", "6 clients send long expressions, patterns and paths", long_arguments),
     holding(case("script-messages", "3 scripts publish 60 MB each", script_messages)),
+    case(
+        "long-channels",
+        "60 clients publish to channels of 1 MB, past 500 patterns",
+        long_channels,
+    ),
+    exclusive(case("long-names", "6 clients SCAN 120 MB of names", long_names)),
 ];
 
 fn slow_pipelines(load: &Load) {
@@ -591,6 +597,30 @@ fn script_messages(load: &Load) {
         let error = client.summary().error;
         assert!(error.as_ref().is_none_or(|it| it.starts_with("OOM ")), "{error:?}");
     });
+}
+
+fn long_channels(load: &Load) {
+    let patterns = Vec::from_iter((0..500).map(|n| format!("*:word{n}")));
+    let subscribe = ["PSUBSCRIBE", "*?z*"].into_iter().chain(patterns.iter().map(String::as_str));
+    let _subscribers = crowd(load, 3, &[&Vec::from_iter(subscribe)]);
+    load.dawdle();
+    let channel = "k".repeat(MB);
+    load.clients(load.scaled(60), |client, _| {
+        client.send(&["PUBLISH", &channel, "x"]);
+        client.expect_line(":", "0");
+    });
+}
+
+fn long_names(load: &Load) {
+    let (mut client, mb) = (load.ports.connect(0), load.scaled(120));
+    let name = |n: usize| format!("{n}{}", "k".repeat(MB));
+    client.call(&["SELECT", "2"]);
+    (0..mb).for_each(|n| drop(client.call(&["SET", &name(n), "1"])));
+    load.clients(6, |client, _| {
+        client.call(&["SELECT", "2"]);
+        client.call(&words("SCAN 0 COUNT 100000"));
+    });
+    client.call(&["FLUSHDB"]);
 }
 
 fn subscribers(load: &Load) {
