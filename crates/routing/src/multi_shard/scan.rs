@@ -10,6 +10,7 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
 
 use keyspace::slot::{SLOTS, slot_of};
 use resp::{Reply, Value};
@@ -99,7 +100,10 @@ pub(super) async fn run(
         if let Some(error) = client.failure(answers.iter().map(|(_, answer)| answer), false) {
             return error;
         }
-        let (before, stop) = (found.len() as u64, merge_answers(answers, &mut found));
+        let before = found.len() as u64;
+        let merge = move || (merge_answers(answers, &mut found), found);
+        let stop;
+        (stop, found) = client.room.work(client.bytes.load(Relaxed), merge).await;
         let (all, has_enough_slots) =
             (found.len() as u64, estimate.is_some_and(|enough| width >= enough));
         from = ScanPosition { slot: end, hash: 0, shard: 0 };
