@@ -41,6 +41,11 @@ const LEADER_SEARCH_MAX: Duration = Duration::from_millis(600);
 /// this limit, waiting for the move does not count against the deadline.
 pub(crate) const MOVING_MAX: Duration = Duration::from_secs(4);
 
+/// A request that its leader has had no memory for is sent again at this rate, or after this pause. Each attempt keeps
+/// the threads of both nodes busy.
+const RESENT_BYTES_PER_MS: usize = 64 << 10;
+const RESENDING_PAUSE_MAX: Duration = Duration::from_millis(500);
+
 /// Renewals of one EXEC's watch. Each follows another change of leader or another broken stream.
 const RENEWALS_MAX: usize = 8;
 
@@ -233,8 +238,12 @@ impl Router {
             }
             segment.response.clear_replies();
             segment.response.outcome = Outcome::Pending;
-            self.leader_changed(if outcome == Outcome::Moved { MOVED_POLL } else { LEADER_POLL })
-                .await;
+            let pause = match outcome {
+                Outcome::Moved => MOVED_POLL,
+                Outcome::NoMemory => resending_pause(segment.request.bytes()),
+                _ => LEADER_POLL,
+            };
+            self.leader_changed(pause).await;
         }
     }
 
@@ -317,4 +326,9 @@ impl Router {
             moved.encode(request.protocol, response.out.buffer());
         }
     }
+}
+
+fn resending_pause(bytes: usize) -> Duration {
+    Duration::from_millis((bytes / RESENT_BYTES_PER_MS) as u64)
+        .clamp(LEADER_POLL, RESENDING_PAUSE_MAX)
 }
