@@ -238,12 +238,7 @@ impl Router {
             }
             segment.response.clear_replies();
             segment.response.outcome = Outcome::Pending;
-            let pause = match outcome {
-                Outcome::Moved => MOVED_POLL,
-                Outcome::NoMemory => resending_pause(segment.request.bytes()),
-                _ => LEADER_POLL,
-            };
-            self.leader_changed(pause).await;
+            self.leader_changed(pause_after(outcome, segment.request.bytes())).await;
         }
     }
 
@@ -328,7 +323,12 @@ impl Router {
     }
 }
 
-fn resending_pause(bytes: usize) -> Duration {
-    Duration::from_millis((bytes / RESENT_BYTES_PER_MS) as u64)
-        .clamp(LEADER_POLL, RESENDING_PAUSE_MAX)
+/// How long a request of so many bytes waits for its next attempt, unless the leader changes.
+fn pause_after(outcome: Outcome, bytes: usize) -> Duration {
+    match outcome {
+        Outcome::Moved => MOVED_POLL,
+        Outcome::NoMemory => Duration::from_millis((bytes / RESENT_BYTES_PER_MS) as u64)
+            .clamp(LEADER_POLL, RESENDING_PAUSE_MAX),
+        _ => LEADER_POLL,
+    }
 }
