@@ -43,7 +43,7 @@ pub use self::lanes::{Lane, Turn};
 pub use self::plan::{Backlog, Demand, Plan, advised_bytes};
 pub use self::pool::{GIVE_WAY_AFTER, Held, NoRoom, SMALL_BYTES_MAX};
 pub use self::quota::Quota;
-pub use self::release::Release;
+pub use self::release::{Gaps, Release};
 pub use self::system::Usage;
 
 use self::chunks::Chunks;
@@ -257,9 +257,12 @@ impl Memory {
         let plan = Plan::of(usage, &demands, (charged, resident), &mut state.short_at_bytes);
         if let Source::System { trigger, release, .. } = &mut state.source {
             let data_bytes = demands.iter().map(|it| it.bytes).sum();
-            let includes_gaps =
-                trigger.is_shrinking(usage, data_bytes, Instant::now()) || plan.needs_gaps_back;
-            release(Release { is_due: trigger.is_due(usage), includes_gaps });
+            let gaps = match trigger.is_shrinking(usage, data_bytes, Instant::now()) {
+                _ if plan.needs_gaps_back => Gaps::All,
+                true => Gaps::OfOldBlocks,
+                false => Gaps::None,
+            };
+            release(Release { is_due: trigger.is_due(usage), gaps });
         }
         tracing::trace!(
             target: "ringfort_memory",

@@ -23,8 +23,19 @@ const SHRUNK_BYTES_MIN: usize = 1 << 20;
 pub struct Release {
     /// It has to return its free memory now.
     pub is_due: bool,
-    /// Until further notice, it also has to return each large block that is freed between others that are in use.
-    pub includes_gaps: bool,
+    /// What it also has to return until further notice.
+    pub gaps: Gaps,
+}
+
+/// Which large blocks return to the system at once, although they are freed between others that are in use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gaps {
+    /// The next blocks of their size will fill the gaps.
+    None,
+    /// Deleted values do, but not buffers that were only just allocated.
+    OfOldBlocks,
+    /// The process is near its limit.
+    All,
 }
 
 /// Follows the size of a process.

@@ -7,10 +7,14 @@
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::ffi::c_void;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use base::count_allocation;
 use libmimalloc_sys as mi;
+use memory::Gaps;
+
+use super::recent_blocks::RecentBlocks;
 
 /// The alignment of every block that is at least as large.
 const ALIGNMENT: usize = 16;
@@ -25,11 +29,39 @@ const PURGE_DELAY: mi::mi_option_t = 15;
 /// only when all are free. Smaller ones are defragmented instead.
 const GAP_BYTES: std::ops::RangeInclusive<usize> = (8 << 10) + 1..=512 << 10;
 
-static RELEASES_GAPS: AtomicBool = AtomicBool::new(false);
+static RELEASED_GAPS: AtomicU8 = AtomicU8::new(Gaps::None as u8);
 
-/// Whether such blocks return their memory as they are freed. That costs a system call, and later page faults.
-pub(super) fn release_gaps(is_on: bool) {
-    RELEASES_GAPS.store(is_on, Ordering::Relaxed);
+thread_local! {
+    static RECENT_BLOCKS: RecentBlocks = const { RecentBlocks::new() };
+}
+
+/// Says which such blocks return their memory as they are freed. That costs a system call, and later page faults.
+pub(super) fn release_gaps(gaps: Gaps) {
+    RELEASED_GAPS.store(gaps as u8, Ordering::Relaxed);
+}
+
+fn releases(gaps: Gaps) -> bool {
+    RELEASED_GAPS.load(Ordering::Relaxed) == gaps as u8
+}
+
+/// Passes a new block on.
+#[inline]
+fn noted(block: *mut c_void, bytes: usize) -> *mut u8 {
+    if GAP_BYTES.contains(&bytes) && releases(Gaps::OfOldBlocks) {
+        note_recent(block.addr(), bytes);
+    }
+    block.cast()
+}
+
+#[cold]
+fn note_recent(address: usize, bytes: usize) {
+    RECENT_BLOCKS.with(|blocks| blocks.add(address, bytes));
+}
+
+/// Whether a block of [`GAP_BYTES`] that is being freed has to return its memory.
+#[cold]
+fn must_discard(address: usize) -> bool {
+    releases(Gaps::All) || !RECENT_BLOCKS.with(|blocks| blocks.remove(address))
 }
 
 /// Gives the system's pages that lie wholly within a block back to it.
@@ -85,31 +117,32 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count_allocation(layout.size().cast_signed());
         // SAFETY: any size and any power of two are allowed.
-        unsafe {
+        let block = unsafe {
             match is_aligned_anyway(layout) {
                 true => mi::mi_malloc(layout.size()),
                 false => mi::mi_malloc_aligned(layout.size(), layout.align()),
             }
-        }
-        .cast()
+        };
+        noted(block, layout.size())
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count_allocation(layout.size().cast_signed());
         // SAFETY: as above.
-        unsafe {
+        let block = unsafe {
             match is_aligned_anyway(layout) {
                 true => mi::mi_zalloc(layout.size()),
                 false => mi::mi_zalloc_aligned(layout.size(), layout.align()),
             }
-        }
-        .cast()
+        };
+        noted(block, layout.size())
     }
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        if GAP_BYTES.contains(&layout.size()) && RELEASES_GAPS.load(Ordering::Relaxed) {
+        if GAP_BYTES.contains(&layout.size()) && !releases(Gaps::None) && must_discard(block.addr())
+        {
             // SAFETY: the caller gives the block up, and it has this size.
             unsafe { discard(block, layout.size()) };
         }
@@ -122,13 +155,13 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count_allocation(size.cast_signed() - layout.size().cast_signed());
         // SAFETY: as above; the caller checked that the new size makes a valid layout.
-        unsafe {
+        let block = unsafe {
             match is_aligned_anyway(Layout::from_size_align_unchecked(size, layout.align())) {
                 true => mi::mi_realloc(block.cast(), size),
                 false => mi::mi_realloc_aligned(block.cast(), size, layout.align()),
             }
-        }
-        .cast()
+        };
+        noted(block, size)
     }
 }
 

@@ -8,6 +8,7 @@ pub mod daemon;
 pub mod log;
 #[cfg(unix)]
 pub mod private;
+mod recent_blocks;
 pub mod resident;
 mod signals;
 pub mod stalls;
