@@ -1,5 +1,6 @@
 //! Hundreds of clients at once, each of which wants too little to be slowed by itself.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use compat_tests::client::Client;
@@ -172,4 +173,30 @@ fn replies_across_shards_stay_within_the_memory() {
     });
     let peak_mb = cluster.nodes[0].process.as_ref().expect("it runs").peak_bytes() as usize / MB;
     assert!(peak_mb < MEMORY_MB, "it has taken {peak_mb} MB");
+}
+
+#[test]
+fn other_clients_pass_the_slow_server_commands_of_a_transaction() {
+    /// Fewer than the runtime lets a task do before it has to yield anyway.
+    const COMMANDS: usize = 100;
+    let cluster = Cluster::start(1, 1, &["io-threads=1", "fsync=no"]);
+    let (mut client, mut observer) = (cluster.client(0), cluster.client(0));
+    let mut calls = || {
+        let stats = observer.call(&["INFO", "commandstats"]).text();
+        let rest = stats.split_once("slot-stats:calls=").map(|(_, rest)| rest);
+        rest.and_then(|rest| rest.split(',').next()?.parse().ok()).unwrap_or(0_usize)
+    };
+    wait::until_true("a client to be served during EXEC", LIMIT, || {
+        let before = calls();
+        client.call(&["MULTI"]);
+        for _ in 0..COMMANDS {
+            client.call(&["CLUSTER", "SLOT-STATS", "ORDERBY", "KEY-COUNT", "LIMIT", "1"]);
+        }
+        client.send(&encoded(&["EXEC"])).unwrap();
+        let done = std::iter::repeat_with(|| calls() - before).take_while(|it| *it < COMMANDS);
+        let stages = BTreeSet::from_iter(done);
+        assert!(!client.reply().unwrap().is_error());
+        // None done, one yield by the runtime, and more than those.
+        stages.len() > 2
+    });
 }
