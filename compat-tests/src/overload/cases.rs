@@ -162,7 +162,7 @@ pub const CASES: [Case; 52] = [
     holding(case("script-messages", "3 scripts publish 60 MB each", script_messages)),
     case(
         "long-channels",
-        "60 clients publish to channels of 1 MB, past 500 patterns",
+        "90 clients publish to channels of 1 MB, past 500 patterns, and subscribe",
         long_channels,
     ),
     exclusive(case("long-names", "6 clients SCAN 120 MB of names", long_names)),
@@ -601,13 +601,19 @@ fn script_messages(load: &Load) {
 
 fn long_channels(load: &Load) {
     let patterns = Vec::from_iter((0..500).map(|n| format!("*:word{n}")));
-    let subscribe = ["PSUBSCRIBE", "*?z*"].into_iter().chain(patterns.iter().map(String::as_str));
+    let subscribe = ["PSUBSCRIBE", "*?x*", "*?y*", "*?z*"]
+        .into_iter()
+        .chain(patterns.iter().map(String::as_str));
     let _subscribers = crowd(load, 3, &[&Vec::from_iter(subscribe)]);
     load.dawdle();
     let channel = "k".repeat(MB);
-    load.clients(load.scaled(60), |client, _| {
+    load.clients(load.scaled(90), |client, _| {
         client.send(&["PUBLISH", &channel, "x"]);
         client.expect_line(":", "0");
+        // These need the lock of the subscribers.
+        for command in ["SUBSCRIBE other", "UNSUBSCRIBE"].repeat(10) {
+            client.call(&words(command));
+        }
     });
 }
 

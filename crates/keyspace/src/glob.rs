@@ -20,6 +20,9 @@ const STEPS_FREE_PER_BYTE: usize = 32;
 /// A search for one byte passes so many in the time of a step. It is not worth beginning for fewer.
 const SEARCHED_BYTES_PER_STEP: usize = 16;
 
+/// One search passes no more, so that a caller's limit can stop it.
+const SEARCHED_BYTES_MAX: usize = 4096;
+
 /// Whether `pattern` matches the whole of `text`.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let Ok(is_match) = matches_counted(pattern, text, |_| Ok::<(), Infallible>(()));
@@ -83,7 +86,7 @@ pub fn matches_counted<E>(
         }
         let Some((after_star, taken)) = retry else { return Ok(false) };
         (p, t) = (after_star, taken + 1);
-        let (first, rest) = (pattern[p], &text[t..]);
+        let (first, rest) = (pattern[p], &text[t..text.len().min(t + SEARCHED_BYTES_MAX)]);
         if rest.len() > SEARCHED_BYTES_PER_STEP && first != rest[0] && !b"?[\\".contains(&first) {
             let passed = memchr::memchr(first, rest).unwrap_or(rest.len());
             count(1 + passed / SEARCHED_BYTES_PER_STEP)?;
@@ -225,6 +228,15 @@ mod tests {
                 if steps <= steps_max { Ok(()) } else { Err(()) }
             };
             assert_eq!(matches_counted(pattern.as_bytes(), &text, count), Ok(false), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn a_search_is_counted_in_parts_and_finds_a_word_at_their_ends() {
+        for before in SEARCHED_BYTES_MAX * 2 - 2..SEARCHED_BYTES_MAX * 2 + 5 {
+            let text = [&vec![b'k'; before][..], b"word!"].concat();
+            let count = |more| if more <= 300 { Ok(()) } else { Err(more) };
+            assert_eq!(matches_counted(b"*word*", &text, count), Ok(true));
         }
     }
 

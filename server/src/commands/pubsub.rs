@@ -333,7 +333,9 @@ fn channels(node: &Node, kind: Kind, args: Args<'_>) -> Reply<'static> {
         _ => return errors::wrong_form("PUBSUB", args),
     };
     match names {
-        Some(names) => Reply::Array(names.into_iter().map(|it| Reply::Bulk(it.into())).collect()),
+        Some(names) => {
+            Reply::Array(names.iter().map(|it| Reply::Bulk(it.to_vec().into())).collect())
+        }
         None => Reply::error("ERR the pattern takes too long to match: use a simpler one"),
     }
 }

@@ -9,7 +9,7 @@ use raft::NodeId;
 
 use super::letter::Publication;
 use super::matching::Effort;
-use super::names::{Match, Names};
+use super::names::{Match, Names, Subscribers};
 use crate::clients::{Client, Message};
 
 /// A node, and its shard.
@@ -32,9 +32,21 @@ pub(super) type Answered = Arc<OnceLock<Duration>>;
 /// For each name, by client id.
 pub(super) type Listeners = Names<BTreeMap<u64, Listener>>;
 
+/// Each client gets the same share, and divides it among its patterns.
+impl Subscribers for BTreeMap<u64, Listener> {
+    fn shares(patterns: &[&Self]) -> Vec<f64> {
+        let mut counts = BTreeMap::<u64, f64>::new();
+        for client in patterns.iter().flat_map(|listeners| listeners.keys()) {
+            *counts.entry(*client).or_default() += 1.0;
+        }
+        let share = |client: &u64| 1.0 / counts[client] / counts.len() as f64;
+        patterns.iter().map(|listeners| listeners.keys().map(share).sum()).collect()
+    }
+}
+
 impl Listeners {
     pub(super) fn add(&mut self, kind: Kind, name: &[u8], listener: Listener) {
-        self.of_mut(kind).entry(name.to_vec()).or_default().insert(listener.client.id, listener);
+        self.of_mut(kind).entry(name.into()).or_default().insert(listener.client.id, listener);
     }
 
     /// Returns whether the client was subscribed.

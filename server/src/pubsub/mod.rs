@@ -36,7 +36,9 @@ use settings::Settings;
 
 pub use self::letter::Publication;
 use self::listeners::{Home, Listener};
+pub use self::matching::Name;
 pub use self::monitors::Monitors;
+use self::names::Match;
 pub use self::notifications::Notifications;
 pub use self::post::{Need, Patience, Peer, Post, Ticket, Unanswered};
 pub use self::subscriptions::Subscriptions;
@@ -93,7 +95,8 @@ impl PubSub {
     /// Sends a message to this node's subscribers, and counts them.
     pub fn deliver_here(&self, publication: &Publication<'_>) -> u64 {
         let (mut receivers, is_here) = (0, |it: &Listener| it.home == self.home);
-        self.post.matching.run(|effort| {
+        self.post.matching.run(publication.channel, |effort| {
+            self.post.decide_ahead_here(publication.kind, publication.channel, effort);
             self.post.listeners.read().deliver(publication, effort, is_here, |_| receivers += 1);
         });
         receivers
@@ -103,7 +106,8 @@ impl PubSub {
     pub fn publish_to_side(&self, side: Side, channel: &[u8], message: &[u8]) {
         let is_there = |it: &Listener| it.home == self.home && it.client.listener.side == side;
         let publication = Publication::new(Kind::Channel, channel, message);
-        self.post.matching.run(|effort| {
+        self.post.matching.run(publication.channel, |effort| {
+            self.post.decide_ahead_here(Kind::Channel, channel, effort);
             self.post.listeners.read().deliver(&publication, effort, is_there, |_| {});
         });
     }
@@ -127,12 +131,19 @@ impl PubSub {
     /// What PUBLISH would reply now.
     pub fn receivers(&self, kind: Kind, channel: &[u8]) -> u64 {
         self.post.matching.run_in_turn(channel, |effort| {
+            self.post.decide_ahead(kind, channel, effort);
             let here = |listeners: &listeners::Listeners| {
-                listeners.reached_by(kind, channel, effort).map(|(_, all)| self.count(all)).sum()
+                let reached = listeners.reached_by(kind, channel, effort);
+                reached
+                    .filter(|(how, _)| *how != Match::Unknown)
+                    .map(|(_, all)| self.count(all))
+                    .sum()
             };
             let mut receivers: u64 = here(&self.post.listeners.read());
             self.each_other(|names| {
-                receivers += names.reached_by(kind, channel, effort).map(|(_, it)| it).sum::<u64>()
+                let reached = names.reached_by(kind, channel, effort);
+                receivers +=
+                    reached.filter(|(how, _)| *how != Match::Unknown).map(|(_, it)| it).sum::<u64>()
             });
             receivers
         })
@@ -147,30 +158,26 @@ impl PubSub {
     }
 
     /// All names with subscribers.
-    pub fn names(&self, kind: Kind) -> BTreeSet<Vec<u8>> {
-        self.names_that(kind, |_| true)
+    pub fn names(&self, kind: Kind) -> BTreeSet<Name> {
+        let mut found = BTreeSet::new();
+        self.each_other(|it| found.extend(it.of(kind).keys().cloned()));
+        let listeners = self.post.listeners.read();
+        let here = listeners.of(kind).iter().filter(|(_, all)| self.count(all) > 0);
+        found.extend(here.map(|(name, _)| name.clone()));
+        found
     }
 
     /// Those that match a pattern; `None`: it takes too long to find them.
-    pub fn matching_names(&self, kind: Kind, pattern: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
+    pub fn matching_names(&self, kind: Kind, pattern: &[u8]) -> Option<BTreeSet<Name>> {
         self.post.matching.run_in_turn(pattern, |effort| {
-            let (mut matches, mut is_complete) = (effort.matcher(), true);
-            let found = self.names_that(kind, |name| {
-                let is_match = is_complete.then(|| matches(pattern, name)).flatten();
-                is_complete = is_match.is_some();
-                is_match == Some(true)
-            });
-            is_complete.then_some(found)
+            let (mut matches, mut found) = (effort.matcher(), BTreeSet::new());
+            for name in self.names(kind) {
+                if matches(pattern, &name)? {
+                    found.insert(name);
+                }
+            }
+            Some(found)
         })
-    }
-
-    fn names_that(&self, kind: Kind, mut matches: impl FnMut(&[u8]) -> bool) -> BTreeSet<Vec<u8>> {
-        let mut found = BTreeSet::new();
-        self.each_other(|it| found.extend(it.of(kind).keys().filter(|it| matches(it)).cloned()));
-        let listeners = self.post.listeners.read();
-        let here = listeners.of(kind).iter().filter(|(_, all)| self.count(all) > 0);
-        found.extend(here.map(|(name, _)| name).filter(|it| matches(it)).cloned());
-        found
     }
 
     /// Number of names with subscribers: of the cluster, or else of this node. Where that would take long, it adds up

@@ -25,6 +25,22 @@ fn a_subscriber_whose_pattern_takes_too_long_is_closed_and_the_others_get_the_me
 }
 
 #[test]
+fn the_slow_patterns_of_one_subscriber_leave_the_others_their_steps() {
+    let (node, channel) = (Standalone::start(&[]), format!("{}:news:", "a".repeat(MB / 10)));
+    let (mut slow, mut usual) = (node.client(), node.client());
+    // They come first in the order of patterns, and one is also the other subscriber's.
+    let patterns = (0..1000).map(|number| format!("*{}{number}*", "?".repeat(1000)));
+    for pattern in patterns.chain(["*a:news:*".to_owned()]) {
+        slow.call(&["PSUBSCRIBE", &pattern]);
+    }
+    usual.call(&["PSUBSCRIBE", "*a:news:*"]);
+    node.client().call(&["PUBLISH", &channel, "news"]);
+    assert!(usual.reply_bytes().unwrap().ends_with(b"$4\r\nnews\r\n"));
+    assert!(!usual.call(&["PING"]).is_error());
+    slow.read_to_close().unwrap();
+}
+
+#[test]
 fn a_list_of_names_refuses_such_a_pattern() {
     let (node, name, pattern) = (Standalone::start(&[]), "a".repeat(MB), endless());
     let (mut client, mut subscriber) = (node.client(), node.client());

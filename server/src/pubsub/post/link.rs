@@ -19,7 +19,7 @@ use super::gaps::Log;
 use super::roster::Peer;
 use crate::pubsub::letter::{Origin, Publication};
 use crate::pubsub::matching::Effort;
-use crate::pubsub::names::Names;
+use crate::pubsub::names::{Match, Names};
 
 /// What may wait of publishers that do not wait themselves: invalidations, and the lines of scripts for MONITOR.
 const UNAWAITED_BYTES_MAX: u64 = 64 << 20;
@@ -120,11 +120,15 @@ impl Link {
     ) -> (u64, Option<u64>) {
         let state = &mut *self.state.lock();
         let reached = state.subscribed.reached_by(publication.kind, publication.channel, effort);
-        // Those that may match count too, so that the other process gets the message and decides.
-        let receivers = reached.map(|(_, clients)| clients).sum();
+        // If a pattern is undecided, the other process gets the message and decides.
+        let (mut is_wanted, mut receivers) = (false, 0);
+        for (how, clients) in reached {
+            is_wanted |= *clients > 0;
+            receivers += if how == Match::Unknown { 0 } else { *clients };
+        }
         if state.reach == Reach::Needless {
             return (0, None);
-        } else if receivers == 0 && state.has_lease(now) {
+        } else if !is_wanted && state.has_lease(now) {
             if let Some(Origin { source, position, .. }) = publication.origin {
                 state.withheld.insert((source.shard, source.founding), (position, false));
             }
@@ -132,7 +136,7 @@ impl Link {
         }
         // Messages under way would still be delivered, and could be overtaken by those of publishers that went on.
         let is_idle = state.acknowledged >= state.messages_end;
-        if receivers == 0 && state.is_expendable && is_idle && !state.is_given_up() {
+        if !is_wanted && state.is_expendable && is_idle && !state.is_given_up() {
             self.end_stream(state, Reach::Silent);
             self.is_overdue.notify_waiters();
         }
@@ -184,7 +188,7 @@ impl Link {
             let Ok(kind) = Kind::try_from(it.kind) else { continue };
             match it.clients {
                 0 => state.subscribed.of_mut(kind).remove(&it.name[..]),
-                clients => state.subscribed.of_mut(kind).insert(it.name.to_vec(), clients),
+                clients => state.subscribed.of_mut(kind).insert(it.name[..].into(), clients),
             };
         }
         if receipt.version != 0 {
@@ -449,6 +453,16 @@ mod tests {
         assert_eq!(send(&link, "news", "b", NOW).0, 2);
         send(&link, "other", "c", NOW * 2);
         assert_eq!(sent(&link), ["b", "c"]);
+    }
+
+    #[test]
+    fn an_undecided_pattern_gets_the_message_and_is_not_counted() {
+        let link = Link::new(Peer::Node(2));
+        let name = format!("*{}b*", "?".repeat(50_000)).into();
+        let subscribed = vec![Subscribed { kind: Kind::Pattern.into(), name, clients: 2 }];
+        link.received(&Receipt { subscribed, ..greeting(0) }, NOW);
+        assert_eq!(send(&link, &"a".repeat(100_000), "x", NOW).0, 0);
+        assert_eq!(sent(&link), ["x"]);
     }
 
     #[test]

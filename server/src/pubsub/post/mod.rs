@@ -194,6 +194,7 @@ impl Post {
         mut ticket: Option<&mut Ticket>,
         node: Option<NodeId>,
     ) -> Receivers {
+        self.decide_ahead(publication.kind, publication.channel, effort);
         let (mut elsewhere, now) = (0, uptime());
         for link in &self.kept_links().all {
             let (receivers, end) = link.send(publication, effort, ticket.is_some(), now);
@@ -209,6 +210,25 @@ impl Post {
             ticket.deliveries += receivers.here;
         }
         receivers
+    }
+
+    /// If a message is slow, decides its costly patterns without holding a lock.
+    pub(super) fn decide_ahead(&self, kind: Kind, channel: &[u8], effort: &Effort) {
+        if effort.is_slow {
+            // First, since only here are the steps divided by client.
+            self.decide_ahead_here(kind, channel, effort);
+            let mut costly = Vec::new();
+            self.each_other(|names| costly.push(names.costly(kind, channel, effort)));
+            costly.iter().for_each(|of_process| effort.decide_copies(of_process, channel));
+        }
+    }
+
+    /// The same for the subscribers of this process alone.
+    pub(super) fn decide_ahead_here(&self, kind: Kind, channel: &[u8], effort: &Effort) {
+        if effort.is_slow {
+            let costly = self.listeners.read().costly(kind, channel, effort);
+            effort.decide_copies(&costly, channel);
+        }
     }
 
     /// Gives a message to the subscribers of this process, unless they have had it.

@@ -235,7 +235,10 @@ impl Receiving {
                 Some(gap) => self.post.take_gap(gap),
                 None => {
                     let (post, publication) = (&self.post, &Publication::of_letter(&letter));
-                    let receivers = post.matching.run(|it| post.deliver(publication, it, None));
+                    let receivers = post.matching.run(publication.channel, |effort| {
+                        post.decide_ahead_here(publication.kind, publication.channel, effort);
+                        post.deliver(publication, effort, None)
+                    });
                     turn.count(receivers.here);
                 }
             }
@@ -265,7 +268,7 @@ impl Receiving {
         while bytes < NAMES_BYTES_MAX
             && let Some((kind, name)) = untold.pop_first()
         {
-            let clients = listeners.of(kind).get(&name).map_or(0, |all| all.len() as u64);
+            let clients = listeners.of(kind).get(&name[..]).map_or(0, |all| all.len() as u64);
             bytes += size_of::<Subscribed>() + name.len();
             receipt.subscribed.push(Subscribed { kind: kind.into(), name: name.into(), clients });
         }
