@@ -7,7 +7,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -60,7 +60,7 @@ pub struct Room {
     /// The steps that each command may spend of its budget, if others wait for its thread or its lane. A step takes
     /// about as long as a byte of data.
     pub steps: Option<u64>,
-    /// Set when nobody wants the reply any more. Searches look at it.
+    /// Set when nobody wants the reply any more. Searches look at it, and other reads before they begin.
     pub is_abandoned: Option<Arc<AtomicBool>>,
 }
 
@@ -76,6 +76,11 @@ impl Room {
     /// With so much memory, and any time.
     pub const fn of(bytes: usize) -> Room {
         Room { bytes, is_quick: false, steps: None, is_abandoned: None }
+    }
+
+    #[inline]
+    pub(crate) fn has_no_reader(&self) -> bool {
+        self.is_abandoned.as_ref().is_some_and(|it| it.load(Ordering::Relaxed))
     }
 }
 

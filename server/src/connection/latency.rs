@@ -30,8 +30,13 @@ impl TurnLatency {
         self.read_at += waited;
     }
 
+    /// How long the turn has taken so far.
+    pub(super) fn elapsed(&self) -> Duration {
+        self.read_at.elapsed()
+    }
+
     /// Called when the replies were written.
     pub(super) fn finish(&self, metrics: &Metrics) {
-        metrics.client_latency.record(self.read_at.elapsed(), self.commands);
+        metrics.client_latency.record(self.elapsed(), self.commands);
     }
 }

@@ -475,6 +475,7 @@ impl Connection {
                 Action::Flush => {
                     self.flush(None).await?;
                     self.release_argument_room();
+                    self.end_if_gone().await?;
                     continue;
                 }
                 wait @ (Action::CatchUp | Action::Ask) => {
@@ -521,12 +522,13 @@ impl Connection {
         self.dispatch.end_request();
         self.count_output();
         drop(report_turn);
-        self.yield_if_slow().await;
+        self.yield_if_slow().await?;
         self.release_argument_room();
         // A large last request is sent at the end of the turn, when the input buffer is free again.
         let is_last = || is_last(args, self.dispatch.input_end);
         if self.dispatch.segment.request.bytes() > SEGMENT_HIGH_BYTES && !is_last() {
             self.flush(None).await?;
+            self.end_if_gone().await?;
         }
         if self.has_much_output() {
             self.flush(None).await?;
@@ -555,7 +557,7 @@ impl Connection {
 
     /// Yields to the thread's other tasks when this client's commands have run for long: a pipeline
     /// may have thousands of them.
-    async fn yield_if_slow(&mut self) {
+    async fn yield_if_slow(&mut self) -> Result<(), End> {
         let Dispatch { segment, last, commands, .. } = &self.dispatch;
         let is_slow = last.is_some_and(|spec| !spec.flags.has(Flags::FAST));
         let is_queuing = !segment.request.is_empty();
@@ -566,7 +568,9 @@ impl Connection {
         };
         if is_due {
             self.await_turn().await;
+            self.end_if_gone().await?;
         }
+        Ok(())
     }
 
     fn is_turn_over(&mut self) -> bool {

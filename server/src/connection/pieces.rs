@@ -4,7 +4,7 @@
 //! A pipeline promises order, not atomicity. Between its pieces, other clients get their keys, and its replies are
 //! written instead of piling up.
 
-use shard::{Outcome, Segment, Watch};
+use shard::{Hangups, Outcome, Segment, Watch};
 
 use super::stream::End;
 use super::{Connection, OUTPUT_HIGH_BYTES};
@@ -115,6 +115,7 @@ impl Connection {
             } else if self.has_much_output() {
                 self.write().await?;
             }
+            self.end_if_gone().await?;
             self.release_buffers();
             self.sink.0.commands.next().await;
             piece.clear();
@@ -124,6 +125,19 @@ impl Connection {
         }
         (whole.response.outcome, whole.usual_room) = (Outcome::Done, piece.usual_room);
         Ok(())
+    }
+
+    /// Ends a pipeline that has run for long if its client is gone. One that has closed only its sending side still gets
+    /// all replies. Only a write tells the two apart, so this may find it out at its next call.
+    pub(super) async fn end_if_gone(&mut self) -> Result<(), End> {
+        let is_long = || self.latency.elapsed() > Hangups::LONG_WAIT;
+        if !(self.dispatch.segment.request.is_empty() && is_long() && self.client().has_left()) {
+            return Ok(());
+        }
+        // Boxed, or every connection's future would have room for it.
+        Box::pin(self.write()).await?;
+        self.dispatch.check_lease();
+        if self.client().is_unreachable() { Err(End::Closed) } else { Ok(()) }
     }
 
     /// After a piece with so many bytes of replies, there is room for one of twice the size.

@@ -3,6 +3,7 @@
 mod clients;
 mod crowds;
 mod full;
+mod leaving;
 mod locked_slots;
 mod long_replies;
 mod machines;

@@ -74,6 +74,9 @@ impl Keyspace {
         reply: &mut dyn FnMut(Reply<'_>),
     ) -> Result<bool, Lack> {
         for call in calls {
+            if view.taken.room.is_some_and(Room::has_no_reader) {
+                return Err(Lack::Time(0));
+            }
             view.begin_read(call.db);
             let answer = match call.command.run.attempt() {
                 Run::Read(run) if view.has_room_for(call) => run(view, call.args),

@@ -2,7 +2,7 @@
 //! own commands.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use keyspace::Published;
 use keyspace::across::{Reach, ShardsState};
@@ -86,6 +86,8 @@ pub(crate) struct ShardScriptHost {
     pub(super) touched: Touched,
     /// Scripts and other commands of clients that have started.
     started: AtomicU64,
+    /// Set while a runner has to end its request before the next command.
+    pub(super) is_stopped: AtomicBool,
     /// Memory of the Lua states for scripts and for functions.
     pub(super) lua_bytes: [AtomicU64; 2],
     /// The client whose request runs. While this is locked, no other request begins.
@@ -117,6 +119,7 @@ impl ShardScriptHost {
             across,
             touched: Touched::default(),
             started: AtomicU64::new(0),
+            is_stopped: AtomicBool::new(false),
             lua_bytes: Default::default(),
             caller: Mutex::default(),
             interruption,
@@ -187,10 +190,11 @@ impl ShardScriptHost {
         self.touched.clear();
     }
 
-    /// Notes that a client's command starts. `false`: it has to wait for a transaction across shards.
+    /// Notes that a client's command starts. `false`: it is stopped, or has to wait for a transaction across shards.
     pub(super) fn starts(&self, call: &Call<'_>) -> bool {
         self.started.fetch_add(1, Ordering::Relaxed);
-        self.cluster().is_none() || self.shards.is_some() || !self.meets_lock(call)
+        !self.is_stopped.load(Ordering::Relaxed)
+            && (self.cluster().is_none() || self.shards.is_some() || !self.meets_lock(call))
     }
 
     pub(super) fn started(&self) -> u64 {

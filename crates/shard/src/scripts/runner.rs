@@ -3,6 +3,7 @@
 //! It blocks while the coordinator carries its parts to the shards, unless their replies can be predicted. So each
 //! batch in flight has a runner of its own.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 
 use keyspace::Published;
@@ -134,6 +135,7 @@ impl Runner {
     ) {
         *self.predict.lock() = predict;
         *self.state.lock() = state;
+        self.host.is_stopped.store(false, Ordering::Relaxed);
         self.jobs
             .send(Job { segment, clock, bytes_max })
             .expect("the thread lives as long as this");
@@ -166,8 +168,9 @@ impl Runner {
         self.host.started()
     }
 
-    /// Kills the running script.
+    /// Kills the running script, and lets no further command of its request begin.
     pub fn kill(&self) {
+        self.host.is_stopped.store(true, Ordering::Relaxed);
         self.keyspace.kill_script();
     }
 }
