@@ -4,6 +4,8 @@
 //! use for the new size. The allocator does not tell how full a page is. So each sweep over the keys adds up their
 //! bytes by address, and the next one clones the keys in pages that were sparse. The clones fill up other such pages.
 //!
+//! Longer strings are moved only on request, and then all of them: their gaps return most of their memory anyway.
+//!
 //! Changes nothing that replicas share. Leaves out the elements of large collections.
 
 use std::collections::HashMap;
@@ -14,11 +16,11 @@ use crate::packed::Packed;
 use crate::prefetch::PREFETCH_KEYS_MAX;
 use crate::slot::SLOTS;
 
-/// The size and the alignment of mimalloc's pages for small blocks.
+/// The size and the alignment of mimalloc's pages for small blocks. Those for larger ones are counted in such parts.
 const PAGE_BYTES: usize = 64 << 10;
 
-/// The largest block in such a page.
-const BLOCK_BYTES_MAX: usize = 8 << 10;
+/// Larger blocks can return most of their memory to the system when they are freed.
+const BLOCK_BYTES_MAX: usize = 16 << 10;
 
 /// A page with fewer bytes in use is sparse.
 const DENSE_BYTES_MIN: usize = PAGE_BYTES * 5 / 6;
@@ -35,12 +37,23 @@ pub struct Defragmenter {
     /// The bytes in each page, as of the last sweep and as far as this one has come.
     before: HashMap<usize, usize>,
     now: HashMap<usize, usize>,
+    moves_long_strings: bool,
 }
 
 impl Defragmenter {
+    /// Begins the present sweep again, as one that also moves the longer strings.
+    pub fn move_long_strings(&mut self) {
+        let before = std::mem::take(&mut self.before);
+        *self = Defragmenter { before, moves_long_strings: true, ..Defragmenter::default() };
+    }
+
     /// Continues over about this many bytes of keys. Returns whether a sweep has ended. Call it on the thread that
     /// writes, since that one owns the pages.
     pub fn step(&mut self, keyspace: &Keyspace, mut bytes: usize) -> bool {
+        if self.moves_long_strings && keyspace.is_pinned() {
+            // A pin would keep the old strings beside the new ones.
+            return false;
+        }
         let _writer = keyspace.writer();
         while bytes > 0 {
             if self.unit >= Unit::count(keyspace.databases()) {
@@ -71,8 +84,14 @@ impl Defragmenter {
                     break;
                 }
                 let own = blocks(packed).map(|(_, bytes)| bytes).sum::<usize>();
-                bytes = bytes.saturating_sub(own.max(VISIT_BYTES_MIN));
-                match self.is_sparse(packed) {
+                let shared_bytes = packed.shared_string_bytes();
+                let is_moved = match shared_bytes {
+                    Some(_) => self.moves_long_strings,
+                    None => self.is_sparse(packed),
+                };
+                let copied = shared_bytes.filter(|_| is_moved).unwrap_or(0);
+                bytes = bytes.saturating_sub((own + copied).max(VISIT_BYTES_MIN));
+                match is_moved {
                     true => sparse.push(hash),
                     false => count(&mut self.now, packed),
                 }

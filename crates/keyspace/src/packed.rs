@@ -323,6 +323,13 @@ impl Packed {
         std::iter::once(own).chain(string)
     }
 
+    /// The length of a string that its clones share, if the allocator keeps several of that size in a page.
+    pub(crate) fn shared_string_bytes(&self) -> Option<usize> {
+        const IN_PAGE_BYTES_MAX: usize = 512 << 10;
+        let Object::String(LongString::Shared(bytes)) = self.object()? else { return None };
+        Some(bytes.len()).filter(|len| *len <= IN_PAGE_BYTES_MAX)
+    }
+
     /// Bytes on the heap.
     pub(crate) fn heap_bytes(&self) -> usize {
         let header = self.header();

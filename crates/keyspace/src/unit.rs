@@ -281,6 +281,14 @@ pub(crate) fn decode_one_key(bytes: &[u8], name: &[u8]) -> Result<Packed, Fault>
 /// A copy of a key in new memory, except for the pages of a large value.
 pub(crate) fn reallocated(packed: &Packed) -> Packed {
     const SMALL_BYTES_MAX: usize = 16 << 10;
+    if packed.shared_string_bytes().is_some() {
+        let mut copy = packed.clone();
+        if let Some(Object::String(string)) = copy.object_mut() {
+            // It gets bytes of its own.
+            string.parts_mut();
+        }
+        return copy;
+    }
     // A clone of these shares even a small value, so they are loaded as after a restart.
     let is_shared = matches!(packed.value(), Value::Object(Object::Json(_) | Object::Stream(_)));
     if !is_shared || packed.heap_bytes() > SMALL_BYTES_MAX {

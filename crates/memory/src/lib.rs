@@ -43,7 +43,7 @@ pub use self::lanes::{Lane, Turn};
 pub use self::plan::{Backlog, Demand, Plan, advised_bytes};
 pub use self::pool::{GIVE_WAY_AFTER, Held, NoRoom, SMALL_BYTES_MAX};
 pub use self::quota::Quota;
-pub use self::release::{Gaps, Release};
+pub use self::release::Release;
 pub use self::system::Usage;
 
 use self::chunks::Chunks;
@@ -256,13 +256,9 @@ impl Memory {
         let resident = self.resident_bytes.load(Ordering::Relaxed);
         let plan = Plan::of(usage, &demands, (charged, resident), &mut state.short_at_bytes);
         if let Source::System { trigger, release, .. } = &mut state.source {
-            let data_bytes = demands.iter().map(|it| it.bytes).sum();
-            let gaps = match trigger.is_shrinking(usage, data_bytes, Instant::now()) {
-                _ if plan.needs_gaps_back => Gaps::All,
-                true => Gaps::OfOldBlocks,
-                false => Gaps::None,
-            };
-            release(Release { is_due: trigger.is_due(usage), gaps });
+            let gap_bytes_max =
+                if plan.needs_gaps_back { 0 } else { release::usual_gap_bytes_max(usage) };
+            release(Release { is_due: trigger.is_due(usage), gap_bytes_max });
         }
         tracing::trace!(
             target: "ringfort_memory",

@@ -7,14 +7,11 @@
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
-use std::ffi::c_void;
-use std::sync::atomic::{AtomicU8, Ordering};
 
 use base::count_allocation;
 use libmimalloc_sys as mi;
-use memory::Gaps;
 
-use super::recent_blocks::RecentBlocks;
+use super::gaps::Gaps;
 
 /// The alignment of every block that is at least as large.
 const ALIGNMENT: usize = 16;
@@ -25,44 +22,8 @@ pub(crate) struct Allocator;
 /// For how many milliseconds mimalloc keeps free memory. The crate has no name for this option.
 const PURGE_DELAY: mi::mi_option_t = 15;
 
-/// The size of the blocks that can leave a gap. mimalloc keeps several of them in one of its pages, and returns that
-/// only when all are free. Smaller ones are defragmented instead.
-const GAP_BYTES: std::ops::RangeInclusive<usize> = (8 << 10) + 1..=512 << 10;
-
-static RELEASED_GAPS: AtomicU8 = AtomicU8::new(Gaps::None as u8);
-
-thread_local! {
-    static RECENT_BLOCKS: RecentBlocks = const { RecentBlocks::new() };
-}
-
-/// Says which such blocks return their memory as they are freed. That costs a system call, and later page faults.
-pub(super) fn release_gaps(gaps: Gaps) {
-    RELEASED_GAPS.store(gaps as u8, Ordering::Relaxed);
-}
-
-fn releases(gaps: Gaps) -> bool {
-    RELEASED_GAPS.load(Ordering::Relaxed) == gaps as u8
-}
-
-/// Passes a new block on.
-#[inline]
-fn noted(block: *mut c_void, bytes: usize) -> *mut u8 {
-    if GAP_BYTES.contains(&bytes) && releases(Gaps::OfOldBlocks) {
-        note_recent(block.addr(), bytes);
-    }
-    block.cast()
-}
-
-#[cold]
-fn note_recent(address: usize, bytes: usize) {
-    RECENT_BLOCKS.with(|blocks| blocks.add(address, bytes));
-}
-
-/// Whether a block of [`GAP_BYTES`] that is being freed has to return its memory.
-#[cold]
-fn must_discard(address: usize) -> bool {
-    releases(Gaps::All) || !RECENT_BLOCKS.with(|blocks| blocks.remove(address))
-}
+/// Those between the blocks of this allocator.
+pub(super) static GAPS: Gaps = Gaps::new();
 
 /// Gives the system's pages that lie wholly within a block back to it.
 ///
@@ -116,35 +77,36 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count_allocation(layout.size().cast_signed());
+        GAPS.fill(layout.size());
         // SAFETY: any size and any power of two are allowed.
-        let block = unsafe {
+        unsafe {
             match is_aligned_anyway(layout) {
                 true => mi::mi_malloc(layout.size()),
                 false => mi::mi_malloc_aligned(layout.size(), layout.align()),
             }
-        };
-        noted(block, layout.size())
+        }
+        .cast()
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count_allocation(layout.size().cast_signed());
+        GAPS.fill(layout.size());
         // SAFETY: as above.
-        let block = unsafe {
+        unsafe {
             match is_aligned_anyway(layout) {
                 true => mi::mi_zalloc(layout.size()),
                 false => mi::mi_zalloc_aligned(layout.size(), layout.align()),
             }
-        };
-        noted(block, layout.size())
+        }
+        .cast()
     }
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        if GAP_BYTES.contains(&layout.size()) && !releases(Gaps::None) && must_discard(block.addr())
-        {
-            // SAFETY: the caller gives the block up, and it has this size.
-            unsafe { discard(block, layout.size()) };
+        if GAPS.must_return(layout.size()) {
+            // SAFETY: the caller gives the block up. Its unused end may be resident from an earlier use.
+            unsafe { discard(block, mi::mi_usable_size(block.cast())) };
         }
         count_allocation(-layout.size().cast_signed());
         // SAFETY: the caller got the block from this allocator.
@@ -154,14 +116,15 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count_allocation(size.cast_signed() - layout.size().cast_signed());
+        GAPS.fill(size);
         // SAFETY: as above; the caller checked that the new size makes a valid layout.
-        let block = unsafe {
+        unsafe {
             match is_aligned_anyway(Layout::from_size_align_unchecked(size, layout.align())) {
                 true => mi::mi_realloc(block.cast(), size),
                 false => mi::mi_realloc_aligned(block.cast(), size, layout.align()),
             }
-        };
-        noted(block, size)
+        }
+        .cast()
     }
 }
 

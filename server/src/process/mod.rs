@@ -5,10 +5,10 @@
 pub mod allocator;
 pub mod child;
 pub mod daemon;
+mod gaps;
 pub mod log;
 #[cfg(unix)]
 pub mod private;
-mod recent_blocks;
 pub mod resident;
 mod signals;
 pub mod stalls;

@@ -50,7 +50,7 @@ pub fn keep_small() -> io::Result<()> {
 
 /// Follows a measurement of the process. That thread may have to return freed memory before the end of its interval.
 pub fn release(release: memory::Release) {
-    allocator::release_gaps(release.gaps);
+    allocator::GAPS.set_limit(release.gap_bytes_max);
     THREAD.get().filter(|_| release.is_due).into_iter().for_each(Thread::unpark);
 }
 

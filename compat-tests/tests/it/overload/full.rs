@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use compat_tests::client::Client;
+use compat_tests::random::{self, Random};
 use compat_tests::resp::Value;
 use compat_tests::standalone::{self, Standalone};
 use compat_tests::{cgroup, http, wait};
@@ -63,6 +64,36 @@ fn values_that_are_deleted_here_and_there_make_room_for_those_of_another_size() 
         wait::until_true("room for a larger value", LIMIT, || {
             !client.call(&["SET", &format!("larger:{n}"), &larger]).is_error()
         });
+    }
+}
+
+#[test]
+fn values_that_one_command_deletes_here_and_there_return_their_memory() {
+    const VALUES: usize = 1000;
+    let node = Standalone::start(&["memory-limit=1gb", "maxmemory=500mb", "fsync=no"]);
+    let (mut client, value) = (node.client(), "x".repeat(300_000));
+    (0..VALUES).for_each(|n| assert!(!client.call(&["SET", &n.to_string(), &value]).is_error()));
+    let deleted = (0..VALUES).filter(|n| n % 5 > 0).map(|n| n.to_string());
+    client.call(&Vec::from_iter(["DEL".to_owned()].into_iter().chain(deleted)));
+    wait::until_true("the memory to return", LIMIT, || {
+        node.process.resident_bytes() < 200 * MB as u64
+    });
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn the_remains_of_values_of_many_sizes_do_not_use_up_the_advised_memory() {
+    let node = Standalone::start(&["maxmemory=300mb", "memory-limit=686mb", "fsync=no"]);
+    let (mut client, mut random) = (node.client(), Random::new(random::seed()));
+    for kb in [17, 21, 25, 33, 41, 49, 65, 81, 97, 129, 161] {
+        let (value, name) = ("x".repeat(kb << 10), |number| format!("{kb}:{number}"));
+        let is_stored = |number: &usize| !client.call(&["SET", &name(*number), &value]).is_error();
+        let count = (0..).take_while(is_stored).count();
+        let resident_mb = node.process.resident_bytes() as usize / MB;
+        assert!(resident_mb < 560, "it takes {resident_mb} MB with values of {kb} KB");
+        assert!(info(&mut client, "used_memory") > 290 * MB);
+        let deleted = (0..count).filter(|_| random.below(12) > 0).map(name);
+        client.call(&Vec::from_iter(["DEL".to_owned()].into_iter().chain(deleted)));
     }
 }
 

@@ -43,6 +43,12 @@ const EXCESS_ONE_IN: u64 = 10;
 const EXCESS_BYTES_MIN: u64 = 40 << 20;
 const GROWTH_ONE_IN: u64 = 100;
 
+/// Long strings are moved too when the process, without what clients hold, exceeds it by this much, and has grown by
+/// this share of it since they were last moved. That copies all of them.
+const GREAT_EXCESS_ONE_IN: u64 = 4;
+const GREAT_EXCESS_BYTES_MIN: u64 = 120 << 20;
+const GREAT_GROWTH_ONE_IN: u64 = 8;
+
 /// Bytes of keys that a sweep passes for each byte written, and at most in one pause: some ten milliseconds.
 const SWEPT_PER_BYTE: usize = 32;
 const SWEPT_BYTES_MAX: usize = 32 << 20;
@@ -77,6 +83,8 @@ struct State {
     sweeps: u8,
     /// The resident memory when the last ones were decided.
     resident_bytes: u64,
+    /// Its least size, without what clients hold, since long strings were last to be moved.
+    least_own_bytes: u64,
 }
 
 impl Pacing {
@@ -104,8 +112,8 @@ impl Pacing {
             return;
         }
         let has_waited = state.wait_for_pins(keyspace, limit);
-        let has_swept =
-            state.defragment(keyspace, limit.saturating_mul(REPLICAS.load(Ordering::Relaxed)));
+        let limit = limit.saturating_mul(REPLICAS.load(Ordering::Relaxed));
+        let has_swept = state.defragment(keyspace, limit, &self.memory);
         if has_waited || has_swept {
             state.delayed_entries = in_flight();
         }
@@ -161,7 +169,7 @@ impl State {
     }
 
     /// Returns whether it has swept.
-    fn defragment(&mut self, keyspace: &Keyspace, limit: u64) -> bool {
+    fn defragment(&mut self, keyspace: &Keyspace, limit: u64, memory: &Memory) -> bool {
         let entry_bytes = std::mem::take(&mut self.unpaced_bytes);
         self.unchecked_bytes += entry_bytes;
         if self.unchecked_bytes >= CHECK_BYTES {
@@ -175,6 +183,7 @@ impl State {
                 (self.sweeps, self.resident_bytes) = (3, base::resident_bytes());
             }
             self.resident_bytes = self.resident_bytes.min(resident);
+            self.check_long_strings(resident, limit, memory);
         }
         let bytes = entry_bytes.saturating_mul(SWEPT_PER_BYTE).min(SWEPT_BYTES_MAX);
         let must_sweep = self.sweeps > 0;
@@ -183,6 +192,22 @@ impl State {
             release_memory();
         }
         must_sweep
+    }
+
+    /// Begins to move long strings if the process has become much too large.
+    fn check_long_strings(&mut self, resident: u64, limit: u64, memory: &Memory) {
+        let own = |resident: u64| resident.saturating_sub(memory.all_held_bytes() as u64);
+        let bytes_max = limit
+            .saturating_add(limit / GREAT_EXCESS_ONE_IN + GREAT_EXCESS_BYTES_MIN)
+            .max(self.least_own_bytes + limit / GREAT_GROWTH_ONE_IN);
+        self.least_own_bytes = self.least_own_bytes.min(own(resident));
+        if own(resident) > bytes_max {
+            release_memory();
+            if own(base::resident_bytes()) > bytes_max {
+                self.defragmenter.move_long_strings();
+                (self.sweeps, self.least_own_bytes) = (self.sweeps.max(1), own(resident));
+            }
+        }
     }
 }
 
