@@ -29,7 +29,7 @@ fn slow_command(client: &mut Client) -> &'static str {
 /// Sends a pipeline and leaves. Returns when its connection has ended at the node.
 fn leave(observer: &mut Client, mut leaving: Client, pipeline: &str) {
     let id = leaving.call(&["CLIENT", "ID"]).integer().to_string();
-    leaving.send(pipeline.as_bytes()).unwrap();
+    leaving.send(pipeline.as_bytes()).expect("it is open");
     drop(leaving);
     wait::until_true("the end of its connection", LIMIT, || {
         observer.call(&["CLIENT", "LIST", "ID", &id]).text().is_empty()
