@@ -177,26 +177,27 @@ fn replies_across_shards_stay_within_the_memory() {
 
 #[test]
 fn other_clients_pass_the_slow_server_commands_of_a_transaction() {
-    /// Fewer than the runtime lets a task do before it has to yield anyway.
-    const COMMANDS: usize = 100;
+    /// With their names, fewer than the runtime lets a task do before it has to yield anyway.
+    const REPORTS: usize = 50;
     let cluster = Cluster::start(1, 1, &["io-threads=1", "fsync=no"]);
     let (mut client, mut observer) = (cluster.client(0), cluster.client(0));
-    let mut calls = || {
-        let stats = observer.call(&["INFO", "commandstats"]).text();
-        let rest = stats.split_once("slot-stats:calls=").map(|(_, rest)| rest);
-        rest.and_then(|rest| rest.split(',').next()?.parse().ok()).unwrap_or(0_usize)
-    };
+    let id = client.call(&["CLIENT", "ID"]).integer().to_string();
     wait::until_true("a client to be served during EXEC", LIMIT, || {
-        let before = calls();
+        client.call(&["CLIENT", "SETNAME", "first"]);
         client.call(&["MULTI"]);
-        for _ in 0..COMMANDS {
+        for stage in (1..REPORTS).map(|it| format!("stage{it}")).chain(["last".to_owned()]) {
             client.call(&["CLUSTER", "SLOT-STATS", "ORDERBY", "KEY-COUNT", "LIMIT", "1"]);
+            client.call(&["CLIENT", "SETNAME", &stage]);
         }
         client.send(&encoded(&["EXEC"])).unwrap();
-        let done = std::iter::repeat_with(|| calls() - before).take_while(|it| *it < COMMANDS);
-        let stages = BTreeSet::from_iter(done);
+        let mut stages = BTreeSet::new();
+        wait::until_true("the end of EXEC", LIMIT, || {
+            let line = observer.call(&["CLIENT", "LIST", "ID", &id]).text();
+            stages.extend(line.split(' ').find(|it| it.contains("=stage")).map(str::to_owned));
+            line.contains(" name=last ")
+        });
         assert!(!client.reply().unwrap().is_error());
-        // None done, one yield by the runtime, and more than those.
-        stages.len() > 2
+        // The runtime may have made it yield once.
+        stages.len() > 1
     });
 }
