@@ -26,10 +26,16 @@ fn slow_command(client: &mut Client) -> &'static str {
     "SINTERCARD 3 a b c\r\n"
 }
 
-/// Sends a pipeline and leaves. Returns when its connection has ended at the node.
-fn leave(observer: &mut Client, mut leaving: Client, pipeline: &str) {
+/// Sends a pipeline, and leaves once it `has_begun`. Returns when its connection has ended at the node.
+fn leave(
+    observer: &mut Client,
+    mut leaving: Client,
+    pipeline: &str,
+    has_begun: fn(&mut Client) -> bool,
+) {
     let id = leaving.call(&["CLIENT", "ID"]).integer().to_string();
     leaving.send(pipeline.as_bytes()).expect("it is open");
+    wait::until_true("its first commands", LIMIT, || has_begun(observer));
     drop(leaving);
     wait::until_true("the end of its connection", LIMIT, || {
         observer.call(&["CLIENT", "LIST", "ID", &id]).text().is_empty()
@@ -44,7 +50,7 @@ fn the_reads_of_a_pipeline_or_transaction_end_when_their_client_has_left() {
     let reads = slow_command(&mut observer).repeat(COMMANDS);
     for pipeline in [format!("MULTI\r\n{reads}EXEC\r\n"), reads] {
         let before = info(&mut observer, "keyspace_hits");
-        leave(&mut observer, node.client(), &pipeline);
+        leave(&mut observer, node.client(), &pipeline, |_| true);
         let hits = info(&mut observer, "keyspace_hits") - before;
         assert!(hits < 3 * COMMANDS, "all commands have run, with {hits} hits");
     }
@@ -57,7 +63,9 @@ fn a_pipeline_across_shards_ends_when_its_client_has_left() {
     let mut observer = cluster.client(0);
     let step = format!("{}INCR done\r\n", slow_command(&mut observer));
     observer.call(&["SET", "done", "0"]);
-    leave(&mut observer, cluster.client(0), &step.repeat(COMMANDS / 4));
+    // By then it is sent in pieces, of which none takes long.
+    let has_begun = |observer: &mut Client| observer.call(&["GET", "done"]).text().len() > 1;
+    leave(&mut observer, cluster.client(0), &step.repeat(COMMANDS / 4), has_begun);
     let done: usize = observer.call(&["GET", "done"]).text().parse().unwrap();
     assert!(done < COMMANDS / 4, "all commands have run");
 }
