@@ -127,8 +127,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends a pipeline that has run for long if its client is gone. One that has closed only its sending side still gets
-    /// all replies. Only a write tells the two apart, so this may find it out at its next call.
+    /// Ends a pipeline that has run for long if its client is gone. One that has closed only its sending side still
+    /// gets all replies. Only a write tells the two apart, so this may find it out at its next call.
     pub(super) async fn end_if_gone(&mut self) -> Result<(), End> {
         let is_long = || self.latency.elapsed() > Hangups::LONG_WAIT;
         if !(self.dispatch.segment.request.is_empty() && is_long() && self.client().has_left()) {

@@ -2,8 +2,8 @@
 //!
 //! mimalloc keeps several such blocks in one of its pages, and returns that only when all are free. Until then, only
 //! blocks of the same size class can fill the gaps. So each class keeps a few freed blocks for the next ones, such as
-//! the buffers of TLS or values that are overwritten, and returns the others to the system as they are freed. That costs
-//! a system call, and later page faults.
+//! the buffers of TLS or values that are overwritten, and returns the others to the system as they are freed. That
+//! costs a system call, and later page faults.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
